@@ -1,13 +1,15 @@
 //! The builder of a replicated channel. Settings are checked when the channel is built.
 
-use std::{sync::Arc, time::Duration};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
+use futures_util::FutureExt as _;
 use http::{Request, Response, Uri};
 use tokio::{runtime::Handle, sync::watch, time::Instant};
 use tonic::body::Body;
 use tower::{Layer, Service, ServiceExt as _};
 use wardkeep_proto::{
     Error,
+    attempt::LocalNode,
     error::Code,
     supervisors::Supervisors,
     sync::Mutex,
@@ -21,7 +23,7 @@ use crate::{
     balance::{Diversity, Members, Wiring},
     call::{KnownMethods, Settings, Shared, body},
     connection::{
-        AnyChannel, BoxError, Connect, Dialer, Pool, Tasks, Translate, Translator, endpoint::Pings,
+        AnyChannel, BoxError, Connect, ConnectHttp, Dialer, HttpServer, Pool, Tasks, endpoint::Pings,
     },
     error_reports::ErrorReports,
     policy::{AttemptBudget, HedgingLimits, Methods, ReplicationPolicy, Throttle, service_config},
@@ -45,7 +47,8 @@ pub struct ReplicatedBuilder {
     dial: Option<Connector>,
     tls: Option<Arc<dyn Tls>>,
     member_tls: Option<Arc<dyn ClientTls>>,
-    translate: Option<Translate>,
+    connect_http: Option<ConnectHttp>,
+    local_node: Option<Arc<dyn LocalNode>>,
     starts_in_order: bool,
     keeps_members: bool,
     checks_health: bool,
@@ -125,14 +128,22 @@ impl ReplicatedBuilder {
         self
     }
 
-    /// The [members](Self::members) do not speak gRPC. `translate` gets each of them, and a function that connects to it.
+    /// The [members](Self::members) speak plain HTTP. `connect` gets each of them, and a function that opens connections to it.
     #[doc(hidden)]
-    pub fn translate_for_members(
+    pub fn http_members(
         mut self,
-        translate: impl Fn(&Member, Connect) -> Arc<dyn Translator> + Send + Sync + 'static,
+        connect: impl Fn(&Member, Connect) -> Arc<dyn HttpServer> + Send + Sync + 'static,
     ) -> Self {
-        self.translate = Some(Arc::new(translate));
+        self.connect_http = Some(Arc::new(connect));
         self
+    }
+
+    /// Adds the node in this process, which needs no connection. Do not add other members with [`Self::member_over`].
+    #[doc(hidden)]
+    pub fn local_node(mut self, member: Member, node: Arc<dyn LocalNode>) -> Self {
+        self.local_node = Some(node.clone());
+        let serve = move |call| node.serve(call, None).map(Ok::<_, Infallible>);
+        self.member_over(member, tower::service_fn(serve))
     }
 
     /// Sends calls with the same value of this header to the same member, and their hedges to the same second one. That
@@ -478,10 +489,11 @@ impl ReplicatedBuilder {
             tasks.run(async { match renewing.await {} });
         }
         (dialer.tls, dialer.member_tls) = (self.tls, self.member_tls);
-        dialer.translate = self.translate;
         dialer.connects_each_runtime = self.connects_each_runtime;
         let wiring = Wiring {
             dialer,
+            connect_http: self.connect_http,
+            local_node: self.local_node,
             stats: stats.clone(),
             hedging_limits: limits,
             suspicions: watch::Sender::default(),

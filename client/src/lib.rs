@@ -92,7 +92,7 @@ mod well_formed;
 pub use wardkeep_proto::endpoint::{endpoint, node_endpoint};
 
 #[doc(hidden)]
-pub use crate::connection::translator::Translator;
+pub use crate::connection::http_server::{HttpServer, NotReady};
 #[doc(hidden)]
 pub use crate::deprecated::*;
 pub use crate::{

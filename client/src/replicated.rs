@@ -17,7 +17,7 @@ use wardkeep_proto::{
     descriptors::Methods,
     fields::Types,
     outgoing::Reply,
-    protocol::http::is_marked_safe,
+    protocol::http::message::HttpRequest,
     v1,
 };
 
@@ -207,7 +207,7 @@ impl Replicated {
         let shared = self.shared.clone();
         let mut method = shared.method(request.uri().path());
         if let Some(safe) = &method.if_safe
-            && is_marked_safe(request.headers())
+            && HttpRequest::of(&request).is_some_and(|it| it.is_safe)
         {
             method = safe.clone();
         }

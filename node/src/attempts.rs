@@ -222,10 +222,10 @@ impl Attempt {
         i32::from(self.outcome.load(Relaxed)).try_into().unwrap_or_default()
     }
 
-    /// The value of the header `wardkeep-runs`, for an attempt that has `arrived` then.
-    pub(crate) fn runs_header(&self, arrived: Instant, is_program: bool) -> HeaderValue {
+    /// The copies or the handler that have had an attempt that has `arrived` then.
+    pub(crate) fn runs(&self, arrived: Instant, is_program: bool) -> Vec<Run> {
         let handler_began = self.began.get().map(|began| *began - arrived);
-        Run::write(&self.notes.lock().runs(arrived, is_program, handler_began))
+        self.notes.lock().runs(arrived, is_program, handler_began)
     }
 
     /// Adds to the time that was spent computing for this attempt.

@@ -3,20 +3,15 @@
 use std::{future::poll_fn, net::SocketAddr, sync::Arc, task::Poll, time::Duration};
 
 use futures_util::{FutureExt as _, future::BoxFuture};
-use http::Request;
 use tokio::{
     net::TcpListener,
     signal::unix::{SignalKind, signal},
     sync::{mpsc, oneshot, watch},
 };
-use tonic::body::Body;
-use wardkeep_proto::{Error, v1};
+use wardkeep_proto::{Error, attempt::LocalNode, v1};
 use wardkeep_server::{
-    boxed_service::BoxedService,
     http2::{self, Limits},
-    panics,
-    peer::Peer,
-    upgrade,
+    panics, upgrade,
 };
 
 use crate::{
@@ -153,14 +148,8 @@ impl<L> Node<L> {
     /// How the node describes itself, and a service that takes calls from within this process. They have the rights of
     /// the node's user.
     #[doc(hidden)]
-    pub fn in_process(&self) -> (v1::NodeInfo, BoxedService) {
-        let own = Peer::User(nix::unistd::geteuid().as_raw());
-        let service =
-            tower::ServiceExt::map_request(self.router.clone(), move |mut request: Request<Body>| {
-                request.extensions_mut().insert(own);
-                request
-            });
-        (self.setup.info.clone(), Arc::new(service))
+    pub fn in_process(&self) -> (v1::NodeInfo, Arc<dyn LocalNode>) {
+        (self.setup.info.clone(), Arc::new(self.router.clone()))
     }
 }
 

@@ -78,7 +78,7 @@ impl Affinity {
         })
     }
 
-    /// Marks the envelope of an HTTP request as that of a session.
+    /// Marks the call of an HTTP request as that of a session.
     pub fn write_session(headers: &mut HeaderMap, key: HeaderValue, home: Option<Home>) {
         let home = home.and_then(|home| HeaderValue::try_from(home.to_string()).ok());
         headers.insert(AFFINITY, key);

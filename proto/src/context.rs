@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 use crate::{
     convert::{machine_name, new_id, timestamp},
-    headers::{self, find_header},
+    headers::{self, find_header, remove_header},
     outgoing::{self, Observer},
     v1,
 };
@@ -145,7 +145,7 @@ impl RequestContext {
             attempt: attempt.unwrap_or(1),
             method: method.into(),
             deadline: now + text(&headers::GRPC_TIMEOUT).and_then(parse_timeout).unwrap_or(NEVER).min(NEVER),
-            traceparent: text(&headers::TRACEPARENT).filter(|t| is_traceparent(t)).map(Into::into),
+            traceparent: traceparent(headers),
             identified,
             chain: Some(Arc::new(HopChain { received, ..Default::default() })),
             own_recorder: None,
@@ -169,6 +169,18 @@ impl RequestContext {
             identified: true,
             chain: outer.and_then(|outer| outer.chain.clone()),
             own_recorder: None,
+        }
+    }
+
+    /// The context of this outgoing call at a node in the same process. `headers` may name its trace.
+    #[doc(hidden)]
+    pub fn arrived(&self, headers: &HeaderMap) -> Self {
+        Self {
+            method: self.method.clone(),
+            traceparent: traceparent(headers),
+            chain: Some(Arc::new(HopChain { received: self.hops_header(), ..Default::default() })),
+            own_recorder: None,
+            ..*self
         }
     }
 
@@ -274,12 +286,15 @@ impl RequestContext {
         }
         set(headers, headers::ATTEMPT, (self.attempt != 1).then(|| self.attempt.into()));
         set(headers, headers::GRPC_TIMEOUT, self.limit(now).map(format_timeout));
-        let hops = match &self.chain {
+        if let Some(hops) = self.hops_header() {
+            headers.insert(headers::HOPS, hops);
+        }
+    }
+
+    fn hops_header(&self) -> Option<HeaderValue> {
+        match &self.chain {
             Some(chain) => chain.outgoing.get_or_init(|| self.outgoing_hops()).clone(),
             None => first_hop(),
-        };
-        if let Some(hops) = hops {
-            headers.insert(headers::HOPS, hops);
         }
     }
 
@@ -298,8 +313,7 @@ impl RequestContext {
 fn set(headers: &mut HeaderMap, name: HeaderName, value: Option<HeaderValue>) {
     match value {
         Some(value) => _ = headers.insert(name, value),
-        None if find_header(headers, &name).is_some() => _ = headers.remove(name),
-        None => {}
+        None => _ = remove_header(headers, &name),
     }
 }
 
@@ -365,6 +379,11 @@ fn read_hops(header: &HeaderValue) -> Vec<v1::Hop> {
     let bytes = text.and_then(|text| STANDARD_NO_PAD.decode(text).ok()).unwrap_or_default();
     let Ok(path) = v1::Path::decode(bytes.as_slice()) else { return Vec::new() };
     path.hops.into_iter().take(MAX_HOPS).collect()
+}
+
+fn traceparent(headers: &HeaderMap) -> Option<Arc<str>> {
+    let text = find_header(headers, &headers::TRACEPARENT)?.to_str().ok()?;
+    is_traceparent(text).then(|| text.into())
 }
 
 fn is_traceparent(text: &str) -> bool {

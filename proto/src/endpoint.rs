@@ -6,15 +6,16 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::BoxFuture;
 use http::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
-use tonic::transport::Endpoint;
+use tonic::transport::{Channel, Endpoint};
 use tower::{
     retry::backoff::{ExponentialBackoff, ExponentialBackoffMaker, MakeBackoff as _},
     util::rng::HasherRng,
 };
 
-use crate::{Error, Kind, error::Code};
+use crate::{Error, Kind, error::Code, http2::LARGE_FRAME_SIZE, tls::Connector};
 
 /// Pauses before the next attempts to connect: `first`, then always twice as long, up to `longest`. Jitter is
 /// added to all but the longest.
@@ -53,6 +54,11 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const RESET_STREAMS: (usize, Duration) = (200_000, Duration::from_millis(100));
 const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 const STREAM_WINDOW: u32 = 4 << 20;
+/// The window of a stream on a short way. It is what a caller who does not read keeps in our memory.
+const NEAR_STREAM_WINDOW: u32 = 256 << 10;
+/// On a longer way, a stream gets so much for each millisecond that its connection has taken to open. That is at least one round trip, so
+/// the window allows 65 MB/s up to 64 ms.
+const WINDOW_PER_MILLISECOND: u32 = 64 << 10;
 /// The largest headers or trailers of a reply. h2 ends the connection, with all calls on it, if a reply has
 /// four times as much. By default that is at 64 KiB, a size that the details of an error can reach.
 const HEADER_BYTES: u32 = 256 << 10;
@@ -122,6 +128,23 @@ pub fn tls_endpoint(uri: &str) -> Result<Endpoint, Error> {
     // With `https://`, tonic would add its own TLS in programs that have that feature.
     let tcp = format!("http://{}:{}", origin.host().unwrap_or_default(), port(&origin));
     Ok(with_pings(address(&tcp)?, Pings::Quick).origin(origin))
+}
+
+/// Makes a channel that connects at its first call. If each crate asked tonic itself, each would have its own copy of hyper and h2.
+#[doc(hidden)]
+#[inline(never)]
+pub fn lazy_channel(endpoint: &Endpoint, connector: Connector) -> Channel {
+    endpoint.connect_with_connector_lazy(connector)
+}
+
+/// Like [`lazy_channel`], but connects at once.
+#[doc(hidden)]
+#[inline(never)]
+pub fn connected_channel(
+    endpoint: &Endpoint,
+    connector: Connector,
+) -> BoxFuture<'_, Result<Channel, tonic::transport::Error>> {
+    Box::pin(endpoint.connect_with_connector(connector))
 }
 
 /// Whether an address begins with `https://`.
@@ -217,6 +240,22 @@ pub fn http2() -> h2::client::Builder {
     builder
 }
 
+/// Like [`http2`], for a connection that passes large replies on. If its server may be far, [`wider_window`] has to follow.
+#[doc(hidden)]
+pub fn http2_nearby() -> h2::client::Builder {
+    let mut builder = http2();
+    builder.initial_window_size(NEAR_STREAM_WINDOW).max_frame_size(LARGE_FRAME_SIZE);
+    builder
+}
+
+/// The window for the streams of a connection that has taken so long to open, if that of [`http2_nearby`] would slow them down.
+#[doc(hidden)]
+pub fn wider_window(opened_in: Duration) -> Option<u32> {
+    let milliseconds = u32::try_from(opened_in.as_millis()).unwrap_or(u32::MAX);
+    let window = milliseconds.saturating_mul(WINDOW_PER_MILLISECOND).min(STREAM_WINDOW);
+    (window > NEAR_STREAM_WINDOW).then_some(window)
+}
+
 /// A connector for TCP connections that detect when the other host is gone (gRFC A18).
 ///
 /// Use it inside a connector of your own, because [`Endpoint::connect_with_connector`] ignores the TCP
@@ -243,6 +282,12 @@ mod tests {
             let error = endpoint(bad).unwrap_err();
             assert_eq!((error.reason(), error.code()), ("BAD_ADDRESS", Code::InvalidArgument), "{bad}");
         }
+    }
+
+    #[test]
+    fn only_the_streams_of_a_far_server_get_a_wide_window() {
+        let windows = [0, 4, 16, 80, u64::MAX].map(|millis| wider_window(Duration::from_millis(millis)));
+        assert_eq!(windows, [None, None, Some(1 << 20), Some(4 << 20), Some(4 << 20)]);
     }
 
     #[test]

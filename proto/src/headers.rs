@@ -74,7 +74,7 @@ pub const ASSET_NODE: HeaderName = HeaderName::from_static("wardkeep-asset-node"
 #[doc(hidden)]
 pub const HTTP_STATUS: HeaderName = HeaderName::from_static("wardkeep-http-status");
 
-/// The route of an HTTP request that its program has failed. The path of its envelope may not name it yet.
+/// The route of an HTTP request that its program has failed. The path of its call may not name it yet.
 #[doc(hidden)]
 pub const ROUTE: HeaderName = HeaderName::from_static("wardkeep-route");
 
@@ -172,9 +172,21 @@ pub const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 pub const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 
 /// Looks up a header. Calls have few headers, so comparing their names is quicker than hashing one.
-//
+#[inline]
+pub fn find_header<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a HeaderValue> {
+    if headers.is_empty() { None } else { search(headers, name) }
+}
+
 // Not inlined: a call looks up many headers, and one copy of the loop stays in the processor's cache.
 #[inline(never)]
-pub fn find_header<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a HeaderValue> {
-    headers.iter().find_map(|(key, value)| (key == name).then_some(value))
+fn search<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a HeaderValue> {
+    if headers.keys().any(|key| key == name) { headers.get(name) } else { None }
+}
+
+/// Removes a header that is seldom there.
+#[doc(hidden)]
+#[inline]
+pub fn remove_header(headers: &mut HeaderMap, name: &HeaderName) -> Option<HeaderValue> {
+    find_header(headers, name)?;
+    headers.remove(name)
 }

@@ -27,6 +27,8 @@
 #[doc(hidden)]
 pub mod affinity;
 #[doc(hidden)]
+pub mod attempt;
+#[doc(hidden)]
 pub mod backoff;
 pub mod batched_writes;
 #[doc(hidden)]

@@ -2,22 +2,16 @@
 
 use std::sync::Arc;
 
-use futures_util::{FutureExt as _, StreamExt as _, stream};
-use http::{HeaderValue, Request};
-use http_body::Body as _;
-use http_body_util::{BodyExt as _, BodyStream, Full, StreamBody};
+use http::Request;
 use tokio::net::TcpListener;
 use tonic::body::Body;
-use wardkeep_client::{Member, ReplicatedBuilder};
+use wardkeep_client::Member;
 use wardkeep_containers::Compose;
 use wardkeep_node::AttemptsInFlight;
-use wardkeep_proto::{headers, protocol::http::is_http, tls::Caller};
-use wardkeep_server::{boxed_service::BoxedService, peer::Peer};
+use wardkeep_proto::{attempt::LocalNode, headers, protocol::http::is_http, tls::Caller};
+use wardkeep_server::peer::Peer;
 
 use super::Threads;
-
-/// In place of an identity. Nodes of earlier releases refuse such a call.
-const STRANGER: HeaderValue = HeaderValue::from_static("stranger");
 
 /// What an entrance has in place of the settings of a proxy.
 pub struct Entrance {
@@ -25,30 +19,10 @@ pub struct Entrance {
     /// The node opens connections to its programs on them, so they have to last as long as the node.
     pub threads: Arc<Threads>,
     /// The node in the same process.
-    pub node: (Member, BoxedService),
+    pub node: (Member, Arc<dyn LocalNode>),
     pub attempts: AttemptsInFlight,
     /// The project whose labelled ports it serves, too.
     pub compose: Option<Arc<Compose>>,
-}
-
-/// Hands the calls to this node over without a connection.
-pub(super) fn hand_over(
-    channel: ReplicatedBuilder,
-    (member, node): (Member, BoxedService),
-) -> ReplicatedBuilder {
-    let serve =
-        move |request: Request<Body>| node.serve(request.map(receive)).map(Ok::<_, std::convert::Infallible>);
-    channel.member_over(member, tower::service_fn(serve))
-}
-
-/// Reads the start of a request at once, as a connection would. The node reads nothing while a call waits in its queue, and the
-/// channel gives up a request that nobody reads.
-fn receive(mut body: Body) -> Body {
-    let Some(Some(first)) = body.frame().now_or_never() else { return body };
-    match first.as_ref().ok().and_then(|frame| frame.data_ref()) {
-        Some(data) if body.is_end_stream() => Body::new(Full::new(data.clone())),
-        _ => Body::new(StreamBody::new(stream::iter([first]).chain(BodyStream::new(body)))),
-    }
 }
 
 /// Whether the caller has shown no valid certificate.
@@ -63,20 +37,15 @@ pub(super) fn mark_if_foreign(request: &mut Request<Body>) {
     }
 }
 
-/// Names the caller to the nodes. A stranger cannot set any header of ours.
-pub(super) fn identify(request: &mut Request<Body>, is_joined: bool) {
+/// Names the caller to the nodes, if it has a certificate. A stranger cannot set any header of ours.
+pub(super) fn identify(request: &mut Request<Body>) {
     let identity = request.extensions().get::<Caller>().and_then(Caller::identity);
-    let name = identity.and_then(|identity| identity.uri().parse().ok());
-    let is_envelope = is_http(request.uri().path());
-    let sent = request.headers_mut();
-    // The headers of an envelope are all ours.
-    if name.is_none() && !is_envelope {
+    if let Some(name) = identity.and_then(|identity| identity.uri().parse().ok()) {
+        request.headers_mut().insert(headers::ON_BEHALF_OF, name);
+    } else if !is_http(request.uri().path()) {
+        // With HTTP, the caller's headers are not those of the call.
+        let sent = request.headers_mut();
         let ours = Vec::from_iter(sent.keys().filter(|name| name.as_str().starts_with("wardkeep-")).cloned());
         ours.into_iter().for_each(|name| _ = sent.remove(name));
     }
-    sent.insert(headers::ON_BEHALF_OF, name.unwrap_or(STRANGER));
-    sent.insert(
-        headers::ENTRANCE,
-        HeaderValue::from_static(if is_joined { headers::JOINED_ENTRANCE } else { "1" }),
-    );
 }

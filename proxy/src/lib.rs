@@ -3,7 +3,7 @@
 //! [`route`] decides what happens to a call. [`members`] reads the servers that the user names. [`learn`] asks them and the
 //! nodes which methods may be repeated. [`health`] and [`reflection`] answer for all of them.
 //! [`threads`] serve the calls, [`queues`] hold them for declared workers,
-//! [`http`] translates plain HTTP, [`web`] translates for browsers, [`requests`] keeps records, and [`metrics`] counts. [`way_out`] is the same proxy in a node, and
+//! [`http`] takes plain HTTP, [`web`] translates for browsers, [`requests`] keeps records, and [`metrics`] counts. [`way_out`] is the same proxy in a node, and
 //! [`entrance`] in `wardkeep up`, where compose services have [`labelled`] ports. [`handover`] is its part of an upgrade,
 //! and [`stored_directory`] of a start without the supervisor.
 //!
@@ -57,9 +57,16 @@ use wardkeep_config::{
     proxy::{PROXY_ADDRESS, ProxyFile},
 };
 use wardkeep_node::{NodeError, outgoing::CopyCalls};
-use wardkeep_proto::{Error, context::NEVER, identity::Role, supervisors::Supervisors, tls::Tls, v1};
+use wardkeep_proto::{
+    Error,
+    attempt::{self, LocalNode},
+    context::NEVER,
+    identity::Role,
+    supervisors::Supervisors,
+    tls::Tls,
+    v1,
+};
 use wardkeep_server::{
-    boxed_service::BoxedService,
     error::ServerError,
     error_buffer::ErrorBuffer,
     health::Health,
@@ -143,11 +150,11 @@ impl Parts {
         (channel, given): Checked,
         tls: Option<Credentials>,
         standalone: Standalone,
-        own_node: Option<(Member, BoxedService)>,
+        own_node: Option<(Member, Arc<dyn LocalNode>)>,
         stop: CancellationToken,
     ) -> Result<Self, Error> {
         let channel = given.connect(channel, tls.clone()).members(given.members.clone()).start_in_order();
-        let channel = with(channel, own_node, entrance::hand_over);
+        let channel = with(channel, own_node, |channel, (member, node)| channel.local_node(member, node));
         let channel = channel.connections_for_each_runtime().keep_statuses().share_allowance().build()?;
         let health = Health::default();
         health.set_problem(Some(learn::NO_NODE));
@@ -172,7 +179,7 @@ impl Parts {
             known.subscribe(),
             services.clone(),
             standalone,
-            Queues::new(file, &given.members),
+            Queues::new(file, &given.members, &channel),
         );
         let learner = Learner {
             channel,
@@ -258,8 +265,7 @@ pub async fn run(
     let (stop, calls) = (CancellationToken::new(), directory.map(|_| Arc::<CopyCalls>::default()));
     let standalone = Standalone {
         is_shared,
-        is_entrance,
-        is_joined,
+        entrance: is_entrance.then_some(attempt::Entrance { is_joined }),
         has_tls: guard.is_some(),
         calls: calls.clone(),
         records: Some(records.clone()),

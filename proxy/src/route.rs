@@ -13,8 +13,17 @@ use wardkeep_node::outgoing::{
     way_out::{Owner, VARIABLE},
 };
 use wardkeep_proto::{
-    Error, Kind, context::ServedBy, error::Code, headers, identity::Role, outgoing::Observer as _,
-    patterns::ANY_SERVICE, protocol::http::ward_of, tls::Caller, v1,
+    Error, Kind,
+    attempt::Entrance,
+    context::ServedBy,
+    error::Code,
+    headers,
+    identity::Role,
+    outgoing::Observer as _,
+    patterns::ANY_SERVICE,
+    protocol::http::{message::HttpRequest, ward_of},
+    tls::Caller,
+    v1,
 };
 use wardkeep_server::{
     access::{Allowed, Denied},
@@ -100,10 +109,8 @@ pub(super) struct Router {
 pub(super) struct Standalone {
     /// Whether nodes let it call on behalf of others.
     pub(super) is_shared: bool,
-    /// It is the [entrance] of `wardkeep up`.
-    pub(super) is_entrance: bool,
-    /// That has joined the fleet of another machine.
-    pub(super) is_joined: bool,
+    /// Set if it is the [entrance] of `wardkeep up`.
+    pub(super) entrance: Option<Entrance>,
     pub(super) has_tls: bool,
     /// Counts its calls for the supervisor, if it has one.
     pub(super) calls: Option<Arc<CopyCalls>>,
@@ -137,7 +144,7 @@ impl Router {
 
     /// `calls` are those of the container that calls, if that is a copy of a ward.
     pub(super) fn call(self: &Arc<Self>, request: Request<Body>, calls: Option<&Arc<CopyCalls>>) -> Reply {
-        let hides_details = self.standalone.is_entrance && entrance::is_stranger(&request);
+        let hides_details = self.standalone.entrance.is_some() && entrance::is_stranger(&request);
         let reply = self.route(request, calls.or(self.standalone.calls.as_ref()));
         if hides_details { reply.map(hide_details_of_nodes).boxed() } else { reply }
     }
@@ -189,26 +196,37 @@ impl Router {
         self.standalone.records.as_ref().map(|it| it.begin_http(request)).unwrap_or_default()
     }
 
-    /// Sends the envelope of an HTTP request. `calls` are those of the program that makes it.
-    pub(super) async fn send_envelope(
+    /// Sends the call that carries an HTTP request. `calls` are those of the program that makes it.
+    pub(super) fn send_http(
         &self,
-        mut envelope: Request<Body>,
+        mut call: Request<Body>,
+        request: Arc<HttpRequest>,
         calls: Option<&Arc<CopyCalls>>,
         recording: &Recording,
-    ) -> Response<Body> {
-        if self.standalone.is_entrance {
-            entrance::identify(&mut envelope, self.standalone.is_joined);
+    ) -> impl Future<Output = Response<Body>> + use<> {
+        if self.standalone.entrance.is_some() {
+            entrance::identify(&mut call);
         }
-        envelope.extensions_mut().clear();
-        let send = |envelope| self.queues.send(&self.channel, envelope, recording);
+        self.forget_connection(&mut call);
+        call.extensions_mut().insert(request);
+
+        let send = |call| self.queues.send(&self.channel, call, recording);
         let reply = match calls.or(self.standalone.calls.as_ref()) {
-            Some(calls) => calls.clone().observe(envelope, false, &send),
-            None => send(envelope),
+            Some(calls) => calls.clone().observe(call, false, &send),
+            None => send(call),
         };
-        reply.await.unwrap_or_else(Status::into_http)
+        reply.unwrap_or_else(Status::into_http)
     }
 
-    /// The error with which the envelope of an HTTP request has been refused. It is logged and stored.
+    /// Members must not take the caller's connection for ours.
+    fn forget_connection(&self, call: &mut Request<Body>) {
+        call.extensions_mut().clear();
+        if let Some(entrance) = self.standalone.entrance {
+            call.extensions_mut().insert(entrance);
+        }
+    }
+
+    /// The error with which an HTTP request has been refused. It is logged and stored.
     pub(super) fn error_of(&self, mut refusal: Response<Body>) -> Error {
         let error = self.place.check_reply(refusal.headers_mut(), false);
         error.unwrap_or_else(|| {
@@ -272,13 +290,13 @@ impl Router {
             headers::TIED,
             headers::SESSION,
         ] {
-            request.headers_mut().remove(name);
+            headers::remove_header(request.headers_mut(), &name);
         }
-        if self.standalone.is_entrance && !is_for_us {
-            entrance::identify(request, self.standalone.is_joined);
+        if self.standalone.entrance.is_some() && !is_for_us {
+            entrance::identify(request);
             return Ok(());
         }
-        if self.standalone.is_entrance && self.standalone.has_tls {
+        if self.standalone.entrance.is_some() && self.standalone.has_tls {
             entrance::mark_if_foreign(request);
         }
         let Some(caller) = request.extensions().get::<Caller>() else { return Ok(()) };
@@ -305,7 +323,7 @@ impl Router {
             || [v1::replica_server::SERVICE_NAME, v1::offers_server::SERVICE_NAME].contains(&service)
             // Only the proxy makes envelopes. A caller's own could have any host and any headers.
             || ward_of(service).is_some()
-            || self.standalone.is_entrance && service.starts_with("wardkeep.v1.")
+            || self.standalone.entrance.is_some() && service.starts_with("wardkeep.v1.")
         {
             return Err(Refusal::NotServed(service.to_owned()));
         }
@@ -349,7 +367,7 @@ impl Serve for Forward {
             if let Err(refusal) = router.admit(service).await {
                 return unbegun(refuse(refusal.into()));
             }
-            request.extensions_mut().clear();
+            router.forget_connection(&mut request);
             keep_out_of_header_table(request.headers_mut());
             let mut reply = router
                 .queues

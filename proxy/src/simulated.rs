@@ -6,6 +6,7 @@ use futures_util::{FutureExt as _, future::LocalBoxFuture};
 use tokio_util::sync::CancellationToken;
 use wardkeep_client::{Member, ReplicatedBuilder};
 use wardkeep_config::proxy::ProxyFile;
+use wardkeep_proto::attempt::{Entrance, LocalNode};
 use wardkeep_server::{boxed_service::BoxedService, http2::Strangers};
 
 use super::{Front, Parts, Port, Records, Standalone, assignment, check, http::Settings, report};
@@ -18,7 +19,7 @@ use super::{Front, Parts, Port, Records, Standalone, assignment, check, http::Se
 pub fn simulated_proxy(
     file: &str,
     connect: &dyn Fn(ReplicatedBuilder) -> ReplicatedBuilder,
-    own_node: Option<(Member, BoxedService)>,
+    own_node: Option<(Member, Arc<dyn LocalNode>)>,
 ) -> Result<(BoxedService, LocalBoxFuture<'static, ()>), Box<dyn std::error::Error>> {
     let file: ProxyFile = toml::from_str(file)?;
     let (channel, given) = check(&file, false)?;
@@ -31,7 +32,7 @@ pub fn simulated_proxy(
     let calls = file.directory.as_ref().map(|_| Arc::default());
     let records = Records::new(&file, ([127, 0, 0, 1], 0).into(), Vec::new(), None)?;
     let standalone = Standalone {
-        is_entrance: own_node.is_some(),
+        entrance: own_node.as_ref().map(|_| Entrance { is_joined: false }),
         calls: calls.clone(),
         records: Some(records.clone()),
         ..Standalone::default()

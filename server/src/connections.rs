@@ -39,6 +39,9 @@ const ADMISSION_TIMEOUT: Duration = Duration::from_secs(2);
 /// least this many.
 const TRIM_THRESHOLD: usize = 256;
 
+/// The same each time so many idle connections have freed their buffers, of which each may have had 100 KiB.
+const TRIM_AFTER_IDLE: usize = 64;
+
 /// How long to wait before that, so that the rest can close, too.
 const TRIM_DELAY: Duration = Duration::from_secs(1);
 
@@ -53,7 +56,14 @@ pub(crate) struct Connections {
     lacks_files: bool,
     open: Mutex<Open>,
     left: Notify,
-    trim_due: Notify,
+    trim: Arc<Trim>,
+}
+
+/// When to return memory to the system.
+#[derive(Debug, Default)]
+struct Trim {
+    is_due: Notify,
+    idle_connections: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
@@ -75,6 +85,7 @@ pub struct Connection {
     has_called: AtomicBool,
     is_closing: AtomicBool,
     close: Notify,
+    trim: Arc<Trim>,
 }
 
 /// Counts a connection as open until it is dropped.
@@ -104,7 +115,7 @@ impl Connections {
             lacks_files,
             open: Mutex::default(),
             left: Notify::new(),
-            trim_due: Notify::new(),
+            trim: Arc::default(),
         })
     }
 
@@ -121,6 +132,7 @@ impl Connections {
                 has_called: AtomicBool::new(false),
                 is_closing: AtomicBool::new(false),
                 close: Notify::new(),
+                trim: self.trim.clone(),
             });
             open.all.insert(id, connection.clone());
             open.peak = open.peak.max(open.all.len());
@@ -146,7 +158,7 @@ impl Connections {
     /// polled.
     pub(crate) async fn trim_memory(&self) -> Infallible {
         loop {
-            self.trim_due.notified().await;
+            self.trim.is_due.notified().await;
             sleep(TRIM_DELAY).await;
             // This fails only if the runtime is shutting down.
             let _ = spawn_blocking(memory_trim::trim).await;
@@ -266,6 +278,13 @@ impl Connection {
         Calling(self.clone())
     }
 
+    /// It is idle, and has given up its buffers.
+    pub(crate) fn has_freed_memory(&self) {
+        if (self.trim.idle_connections.fetch_add(1, Relaxed) + 1).is_multiple_of(TRIM_AFTER_IDLE) {
+            self.trim.is_due.notify_one();
+        }
+    }
+
     /// Completes when the connection has to be closed. Returns true if it has never made a call, so that it
     /// can be closed at once.
     pub async fn has_to_go(&self) -> bool {
@@ -293,7 +312,7 @@ impl Drop for Place {
         open.all.remove(&self.id);
         if open.peak >= TRIM_THRESHOLD && open.all.len() <= open.peak / 4 {
             open.peak = open.all.len();
-            self.all.trim_due.notify_one();
+            self.all.trim.is_due.notify_one();
         }
         self.all.left.notify_one();
     }

@@ -9,7 +9,10 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{FutureExt as _, future::select};
+use futures_util::{
+    FutureExt as _,
+    future::{BoxFuture, Shared, select},
+};
 use http::{Request, Response, Version};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -36,7 +39,7 @@ use crate::{
     limits::LAST_CALLS_GRACE,
     peer::{self, Peer},
     preface,
-    streams::Streams,
+    streams::{Handler, Streams},
     upgrade,
 };
 
@@ -163,7 +166,7 @@ impl Acceptor {
                     Ok((io, info)) => {
                         let (local, remote) =
                             info.as_ref().map_or((None, None), |info| (info.local_addr, info.remote_addr));
-                        let peer = Peer::new(local, remote, L::user(&io));
+                        let peer = Peer::new(local, remote, || L::user(&io));
                         if let Some(place) = self.connections.admit(peer).await {
                             return (io, info, place);
                         }
@@ -261,6 +264,7 @@ where
         limits.header_bytes = limits.header_bytes.max(http1::MAX_HEAD_BYTES as u32);
         limits.connections = limits.connections.min(crate::open_files::room_for_http_callers());
     }
+    let service = Handler::new(service);
     let (tasks, ending) = (TaskTracker::new(), ending.into());
     let _work = upgrade::work();
     let end = CancellationToken::new();
@@ -273,48 +277,19 @@ where
         next = acceptor.next(&mut listener) => next,
         never = trimming.as_mut() => match never {},
     } {
-        let service = service.clone();
-        let goaway = ending.goaway().shared();
-        // Each poll locks the token, so threads must not share one.
-        let end = end.child_token();
-        let handshakes = handshakes.clone();
-        let witness = listener.witness();
-        let serving = async move {
-            let here = place.connection();
-            let (local, peer) =
-                info.as_ref().map_or((None, None), |info| (info.local_addr, info.remote_addr));
-            let greeted = tokio::select! {
-                greeted = greet(io, &handshakes, protocols, (local, here.peer()), limits.handshake_timeout) => greeted,
-                // A client that has just connected may already have sent a call.
-                () = async { goaway.clone().await; sleep(LAST_CALLS_GRACE).await } => None,
-                _ = here.has_to_go() => None,
-                () = end.cancelled() => None,
-            };
-            let Some((Opened { io, caller, outdated, .. }, version)) = greeted else { return };
-            let caller = caller.filter(|it| strangers == Strangers::Limited || it.identity().is_some());
-            if version != Version::HTTP_2 {
-                let origin = http1::Origin {
-                    info,
-                    connection: here,
-                    caller,
-                    witness,
-                    audience: http1::Audience::Visitors,
-                };
-                let goaway = select(Box::pin(goaway), outdated).map(drop);
-                end.run_until_cancelled(http1::serve(io, service, origin, goaway)).await;
-                return;
-            }
-            let calls = TaskTracker::new();
-            let streams = Streams::new(limits, protocols, info, here, caller, calls.clone());
-            // Boxed, so that connections of HTTP/1 need no room for it.
-            if let Err(error) = Box::pin(streams.serve(io, service, goaway, outdated, end)).await {
-                tracing::debug!(?peer, %error, "connection ended");
-            }
-            drop(place);
-            calls.close();
-            calls.wait().await;
+        let accepted = Accepted {
+            io: Box::new(io),
+            info,
+            place,
+            service: service.clone(),
+            handshakes: handshakes.clone(),
+            witness: listener.witness(),
+            protocols,
+            strangers,
+            limits,
         };
-        tasks.spawn_on(serving, &listener.runtime());
+        // Each poll locks the token, so threads must not share one.
+        accepted.spawn(ending.goaway().boxed(), end.child_token(), &tasks, &listener.runtime());
     }
     tasks.close();
     ending.leave();
@@ -328,6 +303,72 @@ where
         let _ = timeout(Duration::from_secs(1), tasks.wait()).await;
     }
     listener
+}
+
+/// A new connection, and how to serve it.
+struct Accepted {
+    io: Box<dyn Io>,
+    info: Option<TcpConnectInfo>,
+    place: Place,
+    service: Handler,
+    handshakes: Handshakes,
+    witness: Option<Arc<dyn Witness>>,
+    protocols: Protocols,
+    strangers: Strangers,
+    limits: Limits,
+}
+
+impl Accepted {
+    /// When `goaway` completes, its caller is told to go. When `end` is cancelled, it is closed.
+    fn spawn(
+        self,
+        goaway: BoxFuture<'static, ()>,
+        end: CancellationToken,
+        tasks: &TaskTracker,
+        runtime: &Handle,
+    ) {
+        tasks.spawn_on(self.serve(goaway.shared(), end), runtime);
+    }
+
+    async fn serve(self, goaway: Shared<BoxFuture<'static, ()>>, end: CancellationToken) {
+        let Self { io, info, place, service, handshakes, witness, protocols, strangers, limits } = self;
+        let here = place.connection();
+        let (local, peer) = info.as_ref().map_or((None, None), |info| (info.local_addr, info.remote_addr));
+        // Boxed, so that an idle connection needs no room for it.
+        let greeting =
+            Box::pin(greet(io, &handshakes, protocols, (local, here.peer()), limits.handshake_timeout));
+        let greeted = tokio::select! {
+            greeted = greeting => greeted,
+            // A client that has just connected may already have sent a call.
+            () = async { goaway.clone().await; sleep(LAST_CALLS_GRACE).await } => None,
+            _ = here.has_to_go() => None,
+            () = end.cancelled() => None,
+        };
+        let Some((Opened { io, caller, outdated, .. }, version)) = greeted else { return };
+        let caller = caller.filter(|it| strangers == Strangers::Limited || it.identity().is_some());
+
+        if version != Version::HTTP_2 {
+            let origin = http1::Origin {
+                info,
+                connection: here,
+                caller,
+                witness,
+                audience: http1::Audience::Visitors,
+            };
+            let goaway = select(goaway, outdated).map(drop).boxed();
+            end.run_until_cancelled(http1::serve(io, service, origin, goaway)).await;
+            return;
+        }
+
+        let calls = TaskTracker::new();
+        let streams = Streams::new(limits, protocols, info, here, caller, calls.clone());
+        if let Err(error) = Box::pin(streams.serve(io, service, goaway, outdated, end)).await {
+            tracing::debug!(?peer, %error, "connection ended");
+        }
+        drop(place);
+        calls.close();
+        calls.wait().await;
+    }
 }
 
 /// Waits for the HTTP/2 preface. A client that speaks another protocol gets an explanation, unless the server takes

@@ -36,12 +36,18 @@ pub enum Peer {
 }
 
 impl Peer {
-    /// Identifies a peer by both ends of its connection. `user` is used only if both are on this machine.
-    pub(crate) fn new(local: Option<SocketAddr>, remote: Option<SocketAddr>, user: Option<u32>) -> Self {
-        match (local, remote, user) {
-            (Some(local), Some(remote), Some(user)) if is_here(local, remote) => Self::User(user),
-            (_, remote, _) => Self::Address(remote.map(|remote| network(remote.ip().to_canonical()))),
+    /// Identifies a peer by both ends of its connection. `user` is asked only if both are on this machine.
+    pub(crate) fn new(
+        local: Option<SocketAddr>,
+        remote: Option<SocketAddr>,
+        user: impl FnOnce() -> Option<u32>,
+    ) -> Self {
+        if local.zip(remote).is_some_and(|(local, remote)| is_here(local, remote))
+            && let Some(user) = user()
+        {
+            return Self::User(user);
         }
+        Self::Address(remote.map(|remote| network(remote.ip().to_canonical())))
     }
 
     /// Whether the peer runs as root or as the same user as this process.
@@ -242,7 +248,7 @@ mod tests {
     #[test]
     fn peers_are_identified_by_user_on_this_machine_and_by_address_elsewhere() {
         let at = |text: &str| Some(text.parse().unwrap());
-        let peer = |local, remote, user| Peer::new(at(local), at(remote), user);
+        let peer = |local, remote, user| Peer::new(at(local), at(remote), || user);
         assert_eq!(peer("127.0.0.1:1", "127.0.0.1:9", Some(7)), Peer::User(7));
         assert_eq!(
             peer("10.0.0.1:1", "10.0.0.1:9", Some(7)),

@@ -64,7 +64,7 @@ fn redact(response: Response<Body>, node: Option<Arc<str>>, keeps_metadata: bool
 /// Removes internal headers. If the headers (or trailers) report a failure, replaces the error by its
 /// redacted form.
 fn hide_failure(headers: &mut HeaderMap, node: Option<&str>, keeps_metadata: bool) {
-    INTERNAL.iter().for_each(|key| _ = headers.remove(key));
+    INTERNAL.iter().for_each(|key| _ = headers::remove_header(headers, key));
     let Some((mut error, _)) = read_headers(headers) else { return };
     // A proxy passes on details that cannot be read. It has recorded that error already.
     if let Some(id) = headers.get(ERROR_ID_KEY).and_then(|id| id.to_str().ok()).filter(|id| *id != error.id())

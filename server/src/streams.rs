@@ -20,19 +20,18 @@ use h2::{
 use http::{HeaderMap, HeaderValue, Request, Response, header};
 use http_body::Body as _;
 use tokio::{
-    io::{AsyncRead, AsyncWrite},
     select,
     task::coop::unconstrained,
     time::{Instant, sleep, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::{body::Body, transport::server::TcpConnectInfo};
-use tower::Service;
+use tower::{Service as _, util::BoxCloneService};
 use wardkeep_proto::{
     batched_writes::BatchedWrites,
-    http2::{ReceivedBody, has_room, until_silent},
+    http2::{LARGE_FRAME_SIZE, ReceivedBody, has_room, until_silent},
     protocol::grpc::is_grpc,
-    tls::Caller,
+    tls::{Caller, Io},
 };
 
 use crate::{
@@ -61,6 +60,9 @@ const MAX_WINDOW: u32 = (1 << 31) - 1;
 
 /// h2 closes a connection when this much memory may be in small frames that nobody has read: a million frames.
 const SMALL_FRAME_BYTES: usize = 256 << 20;
+
+/// A service of any type. Otherwise each type would have its own copy of h2 and hyper in the program.
+pub(crate) type Handler = BoxCloneService<Request<Body>, Response<Body>, Infallible>;
 
 /// An extension of a response. The client finishes its calls, and sends new ones over another connection.
 #[derive(Clone, Copy, Debug)]
@@ -136,19 +138,14 @@ impl Streams {
     ///
     /// # Errors
     /// Fails if the client breaks the protocol or disappears.
-    pub(crate) async fn serve<I, S>(
+    pub(crate) async fn serve(
         self: Arc<Self>,
-        io: I,
-        mut service: S,
+        io: Box<dyn Io>,
+        mut service: Handler,
         goaway: impl Future<Output = ()>,
         outdated: impl Future<Output = ()>,
         end: CancellationToken,
-    ) -> Result<(), h2::Error>
-    where
-        I: AsyncRead + AsyncWrite + Unpin,
-        S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
-        S::Future: Send + 'static,
-    {
+    ) -> Result<(), h2::Error> {
         let limits = &self.limits;
         let io = BatchedWrites::new(io);
         let received = io.received();
@@ -218,18 +215,13 @@ impl Streams {
     }
 
     /// Does the connection's I/O, and starts a task for each new request.
-    fn accept<I, S>(
+    fn accept(
         self: &Arc<Self>,
-        connection: &mut H2Connection<BatchedWrites<I>, Bytes>,
+        connection: &mut H2Connection<BatchedWrites<Box<dyn Io>>, Bytes>,
         window: &mut u32,
-        service: &mut S,
+        service: &mut Handler,
         cx: &mut Context<'_>,
-    ) -> Poll<Result<(), h2::Error>>
-    where
-        I: AsyncRead + AsyncWrite + Unpin,
-        S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
-        S::Future: Send + 'static,
-    {
+    ) -> Poll<Result<(), h2::Error>> {
         while let Some(accepted) = ready!(connection.poll_accept(cx)) {
             let (request, mut respond) = accepted?;
             if is_reset(&mut respond) {
@@ -250,16 +242,12 @@ impl Streams {
     //
     // The service gets the request at once, and not only when its task gets a turn: it has to know how many calls
     // there are, to protect itself from too many.
-    fn answer<S>(
+    fn answer(
         self: &Arc<Self>,
-        service: &mut S,
+        service: &mut Handler,
         request: Request<RecvStream>,
         mut respond: SendResponse<Bytes>,
-    ) -> impl Future<Output = ()> + Send + 'static + use<S>
-    where
-        S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
-        S::Future: Send + 'static,
-    {
+    ) -> impl Future<Output = ()> + Send + 'static + use<> {
         let streams = self.clone();
         // The bodies of plain HTTP have no messages.
         let has_messages = self.protocols == Protocols::Grpc || is_grpc(&request);
@@ -343,6 +331,7 @@ fn builder(limits: &Limits) -> h2::server::Builder {
         .max_pending_accept_reset_streams(limits.pending_resets)
         .max_local_error_reset_streams(Some(limits.pending_resets))
         .max_header_list_size(limits.header_bytes)
+        .max_frame_size(LARGE_FRAME_SIZE)
         .initial_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW);
     builder

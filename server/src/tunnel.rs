@@ -1,4 +1,4 @@
-//! A connection after an upgrade, such as a WebSocket. Its bytes travel in the envelopes of the request and the reply.
+//! A connection after an upgrade, such as a WebSocket. Its bytes travel in the bodies of the call and its reply.
 
 use std::{
     io,
@@ -31,7 +31,7 @@ impl<R: AsyncRead + Unpin> http_body::Body for Received<R> {
     }
 }
 
-/// Sends the content of an envelope until it ends or fails, and then closes this direction.
+/// Sends a body until it ends or fails, and then closes this direction.
 pub async fn send(
     mut content: impl http_body::Body<Data = Bytes, Error = tonic::Status> + Unpin,
     mut connection: impl AsyncWrite + Unpin,

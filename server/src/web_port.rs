@@ -15,6 +15,7 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::{body::Body, transport::server::TcpConnectInfo};
+use tower::util::BoxCloneService;
 use wardkeep_proto::tls::{Caller, Tls};
 
 use crate::{
@@ -121,7 +122,12 @@ async fn connection(
     };
     let from = http1::Origin { info, connection: connection.clone(), caller: None, witness: None, audience };
     let goaway = CancellationToken::new();
-    let mut served = pin!(http1::serve(io, service, from, goaway.cancelled()));
+    let mut served = pin!(http1::serve(
+        io,
+        BoxCloneService::new(service),
+        from,
+        Box::pin(goaway.clone().cancelled_owned())
+    ));
 
     tokio::select! {
         () = served.as_mut() => return,

@@ -6,51 +6,37 @@
 use wardkeep_proto::affinity::is_crowded;
 pub(crate) use wardkeep_proto::load::hash;
 
-use crate::balance::{Candidate, Choice, Class, Look, mix, pick};
+use crate::balance::{Class, Look, mix};
 
 /// A member is overloaded if it reports this load.
 const FULL: f64 = 0.9;
 
-/// The place of a member in the order of a key. The lowest comes first.
-pub(crate) fn rank(key: u64, member: &str) -> u64 {
-    mix(key ^ mix(hash(member.as_bytes())))
+/// The place of a member in the order of a key, by the hash of its name. The lowest comes first.
+pub(crate) fn rank(key: u64, member: u64) -> u64 {
+    mix(key ^ mix(member))
 }
 
-/// Keeps the candidates in their order, except for those that are unwell or overloaded.
-pub(crate) fn choose(candidates: &mut [Candidate<'_>], looks: &[Look]) -> Choice {
+/// Members keep their order, except for those that are unwell or overloaded.
+pub(crate) fn classes_for_cache(looks: &[Look]) -> impl Iterator<Item = Class> {
     let all: usize = looks.iter().map(|look| look.in_flight).sum();
-    for (candidate, Look { in_flight: own, reported_load, .. }) in candidates.iter_mut().zip(looks) {
-        let is_overloaded = *reported_load >= Some(FULL) || is_crowded(*own, all, looks.len());
-        if candidate.class == Class::Full {
-            candidate.class = Class::Good;
-        }
+    looks.iter().map(move |look| {
+        let is_overloaded = look.reported_load >= Some(FULL) || is_crowded(look.in_flight, all, looks.len());
+        let class = if look.class == Class::Full { Class::Good } else { look.class };
         // A member is probed by the calls of its own keys.
-        candidate.class = candidate.class.max(if is_overloaded { Class::Suspected } else { Class::Good });
-        candidate.cost = 1.0;
-    }
-    pick::choose(candidates, 0)
-}
-
-/// Keeps the candidates in their order, except for those that cannot keep a session. Load does not move one.
-pub(crate) fn choose_for_session(
-    candidates: &mut [Candidate<'_>],
-    keeps_sessions: impl Iterator<Item = bool>,
-) -> Choice {
-    for (candidate, keeps) in candidates.iter_mut().zip(keeps_sessions) {
-        candidate.class = if keeps { Class::Good } else { Class::OnProbation };
-        candidate.cost = 1.0;
-    }
-    pick::choose(candidates, 0)
+        class.max(if is_overloaded { Class::Suspected } else { Class::Good })
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::balance::{Asking, Labels, MemberHealth};
+    use crate::balance::{Asking, Candidate, Labels, MemberHealth, choose};
 
     fn first(key: u32, members: u32) -> u32 {
         let key = hash(format!("user-{key}").as_bytes());
-        (0..members).min_by_key(|member| rank(key, &format!("10.0.0.{member}:50051"))).unwrap()
+        (0..members)
+            .min_by_key(|member| rank(key, hash(format!("10.0.0.{member}:50051").as_bytes())))
+            .unwrap()
     }
 
     #[test]
@@ -67,13 +53,15 @@ mod tests {
     fn only_a_member_that_is_unwell_or_overloaded_loses_its_place() {
         let labels = Labels::default();
         let order = |class, in_flight: [usize; 3], busy| {
-            let candidate = |(class, cost)| Candidate { labels: &labels, class, cost };
-            let mut candidates = [(class, 9.0), (Class::Good, 5.0), (Class::Probe, 1.0)].map(candidate);
             let asking = Asking { method: 0, repeatable: true, at: Default::default() };
             let mut looks =
                 in_flight.map(|in_flight| Look { in_flight, ..MemberHealth::default().look(asking) });
             looks[0].reported_load = busy;
-            choose(&mut candidates, &looks).order
+            looks[0].class = class;
+            looks[2].class = Class::Probe;
+            let candidates =
+                classes_for_cache(&looks).map(|class| Candidate { labels: &labels, class, cost: 1.0 });
+            choose(&Vec::from_iter(candidates), 0).order
         };
         assert_eq!(order(Class::Good, [7, 0, 0], Some(0.8)), [0, 1, 2]);
         assert_eq!(order(Class::Good, [40, 20, 20], None), [0, 1, 2]);

@@ -1,4 +1,4 @@
-//! The current members of a channel, and the order in which a call asks them.
+//! The current members of a channel.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -15,30 +15,17 @@ use std::{
 use arc_swap::ArcSwap;
 use futures_util::future::join_all;
 use tokio::{sync::watch, time::Instant};
-use wardkeep_proto::{
-    affinity::{Affinity, id},
-    patterns::{self, ANY_SERVICE},
-    v1,
-};
+use wardkeep_proto::{load::hash, patterns, v1};
 
 use crate::{
     Member, MemberStats,
     balance::{
-        Asking, Candidate, Choice, Condition, Diversity, Labels, Standing, Subchannel, Wiring, affinity,
-        choose, costs, utilisation,
+        CallTargets, Condition, Diversity, Labels, PickRequest, Standing, Subchannel, Wiring,
+        targets::COMPARED,
+        view::{Peer, View},
     },
     connection::AnyChannel,
-    policy::ReplicationPolicy,
 };
-
-/// A call gets a member more than once, for its copies, until it has this many to ask.
-const ENOUGH_TARGETS: usize = 4;
-
-struct Peer {
-    member: Member,
-    labels: Labels,
-    link: Arc<Subchannel>,
-}
 
 /// The members of a channel. A new list replaces the whole view. A member that stays at its address keeps
 /// its connections. Those of a member that was removed close when its last call ends.
@@ -47,66 +34,11 @@ pub(crate) struct Members {
     diversity: Diversity,
     /// The user's channels, by the name and address of their members. Those may leave and return.
     channels: HashMap<(String, String), AnyChannel>,
-    view: ArcSwap<Vec<Peer>>,
+    view: ArcSwap<View>,
     pub(crate) published: watch::Sender<Arc<[Member]>>,
     pub(crate) turn: AtomicU64,
     /// Grows whenever [`Self::is_declared`] may have changed.
     pub(crate) declarations: AtomicU64,
-}
-
-/// The members that a call may ask.
-pub(crate) struct CallTargets {
-    pub(crate) links: Vec<Arc<Subchannel>>,
-    /// Copies may go to this many of them, from the first. The others are only asked when an attempt has
-    /// failed.
-    pub(crate) equals: usize,
-    /// How busy they are, from 0 to 1.
-    pub(crate) utilisation: f64,
-    /// Members among `links` that have further copies of the service, once for each of those.
-    spare: Vec<Arc<Subchannel>>,
-}
-
-impl CallTargets {
-    /// Those that a call with this policy may ask.
-    ///
-    /// In a quorum, each server has one vote. DNS does not say which IPv4 and IPv6 addresses of a name are one server, so
-    /// only one family of each name votes: the one with more healthy members, or else IPv4.
-    pub(crate) fn under(mut self, policy: ReplicationPolicy) -> Self {
-        if !matches!(policy, ReplicationPolicy::Quorum { equal: 2.., .. }) {
-            if policy != ReplicationPolicy::Single {
-                self.equals += self.spare.len();
-                self.links.append(&mut self.spare);
-            }
-            return self;
-        }
-        let now = Instant::now();
-        let rank = |name: &str, is_ipv4: bool| {
-            let is_of_family = |link: &&Arc<Subchannel>| {
-                link.peer.uri == name && link.record.is_some_and(|record| record.is_ipv4() == is_ipv4)
-            };
-            let family = self.links.iter().filter(is_of_family);
-            let healthy = family.clone().filter(|link| link.condition(now) < Condition::OnProbation);
-            (healthy.count(), family.count(), is_ipv4)
-        };
-        // Decided once for each name, because conditions change meanwhile.
-        let mut has_ipv4_voters = HashMap::new();
-        let (mut voters, mut equals) = (Vec::new(), 0);
-        for (place, link) in self.links.iter().enumerate() {
-            let name = link.peer.uri.as_str();
-            let votes = link.record.is_none_or(|record| {
-                let is_ipv4 =
-                    has_ipv4_voters.entry(name).or_insert_with(|| rank(name, true) > rank(name, false));
-                record.is_ipv4() == *is_ipv4
-            });
-            if votes {
-                voters.push(link.clone());
-                equals += usize::from(place < self.equals);
-            }
-        }
-        self.links = voters;
-        self.equals = equals;
-        self
-    }
 }
 
 impl Members {
@@ -133,18 +65,18 @@ impl Members {
     /// The subchannels of our own to the members that are not from the directory.
     pub(crate) fn unlisted(&self) -> Vec<Arc<Subchannel>> {
         let view = self.view.load();
-        let unlisted = view.iter().filter(|peer| !peer.member.is_listed && peer.link.custom.is_none());
+        let unlisted = view.peers.iter().filter(|peer| !peer.member.is_listed && peer.link.custom.is_none());
         unlisted.map(|peer| peer.link.clone()).collect()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.view.load().is_empty()
+        self.view.load().peers.is_empty()
     }
 
     /// Whether the wards that offer a method declare that it may be repeated.
     pub(crate) fn is_declared(&self, path: &str) -> bool {
         let view = self.view.load();
-        let offers = view.iter().flat_map(|peer| &peer.member.offers);
+        let offers = view.peers.iter().flat_map(|peer| &peer.member.offers);
         patterns::is_declared(offers.map(|it| (&*it.service, it.ready, &it.repeatable[..])), path)
     }
 
@@ -160,7 +92,7 @@ impl Members {
         let old = self.view.load_full();
         let key = |member: &Member| (member.name.clone(), member.uri.clone());
         let mut known: HashMap<(String, String), &Peer> =
-            old.iter().map(|peer| (key(&peer.member), peer)).collect();
+            old.peers.iter().map(|peer| (key(&peer.member), peer)).collect();
         let mut peers = Vec::with_capacity(members.len());
         for member in members {
             let before = known.remove(&key(&member));
@@ -175,7 +107,12 @@ impl Members {
                 true => Condition::Suspected,
                 false => Condition::Healthy,
             });
-            peers.push(Peer { labels: self.labels(&member), member, link });
+            peers.push(Peer {
+                hash: hash(member.name.as_bytes()),
+                labels: self.labels(&member),
+                member,
+                link,
+            });
         }
         // Attempts that still run at removed members should be hedged.
         for peer in known.into_values() {
@@ -183,9 +120,9 @@ impl Members {
             peer.link.set_reported(Condition::Unhealthy);
         }
         let published = peers.iter().map(|peer| peer.member.clone()).collect();
-        let mut offers = old.iter().chain(&peers).flat_map(|peer| &peer.member.offers);
+        let mut offers = old.peers.iter().chain(&peers).flat_map(|peer| &peer.member.offers);
         let declares = offers.any(|offer| !offer.repeatable.is_empty());
-        self.view.store(Arc::new(peers));
+        self.view.store(Arc::new(View::new(peers)));
         self.declarations.fetch_add(declares.into(), Release);
         self.published.send_replace(published);
     }
@@ -196,110 +133,20 @@ impl Members {
         Labels { hard: of(hard), preferred: of(preferred), same: of(same) }
     }
 
-    /// The members to ask for a method, in order. Returns `None` if no member is known.
-    ///
-    /// Members that are not ready are asked only if none is ready. Then the directory is probably out of
-    /// date, or has lost contact with all of them. A member that really takes no calls refuses at once.
-    pub(crate) fn order(
-        &self,
-        method: &str,
-        asking: Asking,
-        affinity: Option<Affinity>,
-    ) -> Option<CallTargets> {
-        let view = self.view.load();
-        let path = method.trim_start_matches('/');
-        if let [only] = &view[..]
-            && (only.member.is_listed || only.member.offers.is_empty())
-        {
-            let busy = only.link.health.lock().utilisation(asking.at).unwrap_or_default();
-            let spare = self.spare([only].into_iter(), path, asking);
-            return Some(CallTargets { links: vec![only.link.clone()], equals: 1, utilisation: busy, spare });
-        }
-        let (service, name) = path.split_once('/').unwrap_or((path, ""));
-        let is_offered = |service: &&str| view.iter().any(|p| p.member.answers(service).is_some());
-        let offered = [service, ANY_SERVICE].into_iter().find(is_offered);
-        let (someone_offers, service) = (offered.is_some(), offered.unwrap_or(service));
-        let someone_takes_any = view.iter().any(|p| p.member.takes_any_service());
-        let offers = |p: &&Peer| match (someone_offers, someone_takes_any) {
-            (true, _) => p.member.answers(service).is_some(),
-            (false, true) => p.member.takes_any_service(),
-            // Services that no node lists, such as health and reflection, may be offered by all.
-            (false, false) => p.member.is_listed,
-        };
-        let ready = |p: &&Peer| p.member.ready && p.member.answers(service).unwrap_or_else(|| offers(p));
-        let able = || view.iter().filter(|p| !p.member.lacks(service, name));
-        let mut peers: Vec<&Peer> = able().filter(ready).collect();
-        // If the service is unwell everywhere, the members that are otherwise well are still the best.
-        if peers.iter().any(|p| !p.member.unready_for.is_empty())
-            && peers.iter().any(|p| p.member.is_ready_for(service))
-        {
-            peers.retain(|p| p.member.is_ready_for(service));
-        }
-        if peers.is_empty() {
-            peers.extend(able().filter(offers));
-        }
-        if peers.is_empty() {
-            // The member that has the method is not in this view.
-            peers.extend(view.iter().filter(offers));
-        }
-        if peers.is_empty() {
-            return None;
-        }
-        if let Some(affinity) = affinity {
-            let home = affinity.home().map(|home| home.member);
-            peers.sort_by_cached_key(|Peer { member, .. }| {
-                (Some(id(&member.name)) != home, affinity::rank(affinity.key(), &member.name))
-            });
-        }
-        let look = |peer: &&Peer| {
-            let mut health = peer.link.health.lock();
-            health.considered(peers.len());
-            health.look(asking)
-        };
-        let (looks, turn) = (Vec::from_iter(peers.iter().map(look)), self.turn.fetch_add(1, Relaxed));
-        let mut candidates: Vec<_> = (peers.iter().zip(&looks).zip(costs(&looks, asking.at, turn)))
-            .map(|((peer, look), cost)| Candidate { labels: &peer.labels, class: look.class, cost })
-            .collect();
-        let Choice { order, equals } = match affinity {
-            None => choose(&candidates, turn),
-            Some(Affinity::Cache(_)) => affinity::choose(&mut candidates, &looks),
-            Some(Affinity::Session { .. }) => {
-                let keeps = peers.iter().map(|peer| peer.link.health.lock().keeps_sessions(asking.at));
-                affinity::choose_for_session(&mut candidates, keeps)
-            }
-        };
-        let chosen = order.iter().map(|i| peers[*i]);
-        // Members of another version come after all equal ones, and must not lose their attempts to spare copies.
-        let spare = if equals == order.len() { self.spare(chosen.clone(), path, asking) } else { Vec::new() };
-        let links = chosen.map(|peer| peer.link.clone()).collect();
-        Some(CallTargets { links, equals, utilisation: utilisation(&looks), spare })
-    }
-
-    /// See [`CallTargets::spare`]. The members take turns.
-    fn spare<'a>(
-        &self,
-        chosen: impl ExactSizeIterator<Item = &'a Peer> + Clone,
-        path: &str,
-        asking: Asking,
-    ) -> Vec<Arc<Subchannel>> {
-        let room = ENOUGH_TARGETS.saturating_sub(chosen.len());
-        if !asking.repeatable || room == 0 || !self.diversity.hard.is_empty() {
-            return Vec::new();
-        }
-        let service = path.split('/').next().unwrap_or_default();
-        let most = chosen.clone().map(|peer| peer.member.copies_for(service)).max().unwrap_or_default();
-        let with_more_than = |used| chosen.clone().filter(move |peer| peer.member.copies_for(service) > used);
-        (1..most).flat_map(with_more_than).take(room).map(|peer| peer.link.clone()).collect()
+    /// The members to ask for a method. Returns `None` if no member is known.
+    pub(crate) fn pick(&self, path: &str, request: PickRequest) -> Option<CallTargets> {
+        CallTargets::pick(self.view.load_full(), path, request, self.turn.fetch_add(1, Relaxed))
     }
 
     /// The nodes that the directory calls ready, and to which no connection can be opened.
     pub(crate) async fn find_unreachable_nodes(&self) -> Vec<v1::UnreachableNode> {
         let view = self.view.load_full();
-        let checks = view.iter().filter(|it| it.member.is_listed).map(|Peer { member, link, .. }| async {
-            let (why, since) = link.check_reachable(!member.ready).await.err()?;
-            let lasted = Some(wardkeep_proto::duration(since.elapsed()));
-            Some(v1::UnreachableNode { node: member.name.clone(), why: why.to_string(), lasted })
-        });
+        let checks =
+            view.peers.iter().filter(|it| it.member.is_listed).map(|Peer { member, link, .. }| async {
+                let (why, since) = link.check_reachable(!member.ready).await.err()?;
+                let lasted = Some(wardkeep_proto::duration(since.elapsed()));
+                Some(v1::UnreachableNode { node: member.name.clone(), why: why.to_string(), lasted })
+            });
         join_all(Vec::from_iter(checks)).await.into_iter().flatten().collect()
     }
 
@@ -309,14 +156,14 @@ impl Members {
             let copies = peer.member.copies_for(service) as usize;
             peer.link.health.lock().occupancy.workers().checked_div(copies)
         };
-        self.view.load().iter().filter_map(of_copy).max().unwrap_or_default()
+        self.view.load().peers.iter().filter_map(of_copy).take(COMPARED).max().unwrap_or_default()
     }
 
     /// What is known about each member.
     pub(crate) fn stats(&self, now: Instant) -> BTreeMap<String, MemberStats> {
         let at = self.wiring.since_created(now);
         let view = self.view.load();
-        let stats = view.iter().map(|peer| {
+        let stats = view.peers.iter().map(|peer| {
             let health = peer.link.health.lock();
             let mean = health.known_mean().filter(|mean| mean.is_finite());
             let stats = MemberStats {
@@ -354,15 +201,17 @@ mod tests {
     use super::*;
     use crate::{
         Offer,
-        balance::Sample,
+        balance::{Asking, Sample},
         connection::{Dialer, Tasks, endpoint::CONNECT_TIMEOUT},
-        policy::HedgingLimits,
+        policy::{HedgingLimits, ReplicationPolicy},
     };
 
     fn members(list: impl IntoIterator<Item = Member>) -> Members {
         let dialer = Dialer::new(None, CONNECT_TIMEOUT, HedgingLimits::default().cancels, Arc::default());
         let wiring = Wiring {
             dialer,
+            connect_http: None,
+            local_node: None,
             tasks: Tasks::new(),
             stats: Arc::default(),
             hedging_limits: HedgingLimits::default(),
@@ -379,8 +228,18 @@ mod tests {
     }
 
     fn order(members: &Members, method: &str) -> Vec<Arc<Subchannel>> {
-        let at = members.wiring.since_created(Instant::now());
-        members.order(method, Asking { method: 0, repeatable: true, at }, None).unwrap().links
+        pick(members, method, true, ReplicationPolicy::Single).order().links
+    }
+
+    fn pick(members: &Members, method: &str, repeatable: bool, policy: ReplicationPolicy) -> CallTargets {
+        let asking = Asking { method: 0, repeatable, at: members.wiring.since_created(Instant::now()) };
+        let targets = members.pick(method, PickRequest { asking, affinity: None, policy }).unwrap();
+        if !matches!(policy, ReplicationPolicy::Quorum { .. }) {
+            let order = targets.order();
+            assert!(Arc::ptr_eq(targets.first(), &order.links[0]));
+            assert_eq!(targets.has_equals(), order.equals > 1);
+        }
+        targets
     }
 
     fn member(name: &str) -> Member {
@@ -396,6 +255,21 @@ mod tests {
         let members = members(["a", "b", "c"].map(member));
         let firsts = [(); 4].map(|()| names(&members)[0].clone());
         assert_eq!(firsts, ["a", "b", "c", "a"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn of_many_members_each_gets_its_turn_and_the_last_well_one_is_found() {
+        for many in [17, 31, 100, 1_000] {
+            let members = members((0..many).map(|n| member(&format!("m{n}"))));
+            let pick = || pick(&members, "/a.B/C", true, ReplicationPolicy::Single);
+            let firsts = Vec::from_iter((0..many).map(|_| pick().first().clone()));
+            assert_eq!(BTreeMap::from_iter(firsts.iter().map(|it| (&it.name, ()))).len(), many);
+
+            let targets = pick();
+            assert_eq!((targets.order().links.len(), targets.others().count()), (COMPARED, many - COMPARED));
+            firsts[1..].iter().for_each(|link| link.record(Instant::now(), 0, Sample::Unreachable));
+            assert!((0..40).all(|_| Arc::ptr_eq(pick().first(), &firsts[0])), "{many}");
+        }
     }
 
     #[test]
@@ -460,8 +334,7 @@ mod tests {
             member
         };
         let asked = |members: &Members, repeatable, policy| {
-            let asking = Asking { method: 0, repeatable, at: Duration::ZERO };
-            let targets = members.order("/a.B/C", asking, None).unwrap().under(policy);
+            let targets = pick(members, "/a.B/C", repeatable, policy).order();
             assert_eq!(targets.equals, targets.links.len());
             String::from_iter(targets.links.iter().map(|link| link.peer.name.as_str()))
         };
@@ -505,13 +378,7 @@ mod tests {
             Member::new("plain", "http://plain:1"),
         ]);
         let asked = |policy| {
-            let targets = CallTargets {
-                links: order(&members, "/a.B/C"),
-                equals: 4,
-                utilisation: 0.0,
-                spare: Vec::new(),
-            }
-            .under(policy);
+            let targets = pick(&members, "/a.B/C", true, policy).order();
             assert_eq!(targets.equals, targets.links.len());
             let mut names = Vec::from_iter(targets.links.iter().map(|link| link.peer.name.clone()));
             names.sort();

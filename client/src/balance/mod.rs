@@ -1,6 +1,6 @@
 //! Load balancing: which members get the attempts of a call, and in which order.
 //!
-//! Members are ordered by their [`Class`]. Within a class, the cheapest goes first ([`pick`]). The [`cost`] of a member is
+//! A call compares up to 16 members ([`targets`]). They are ordered by their [`Class`]. Within a class, the cheapest goes first ([`pick`]). The [`cost`] of a member is
 //!
 //! ```text
 //! slowness × (attempts in flight + 1) × slow start ÷ (1 − reported load)
@@ -32,5 +32,16 @@ mod pace;
 pub(crate) mod pick;
 mod recheck;
 pub(crate) mod subchannel;
+mod targets;
+mod view;
 
-pub(crate) use self::{cost::*, health::*, members::*, pace::Pace, pick::*, recheck::Recheck, subchannel::*};
+pub(crate) use self::{
+    cost::*,
+    health::*,
+    members::*,
+    pace::Pace,
+    pick::*,
+    recheck::Recheck,
+    subchannel::*,
+    targets::{CallTargets, Order, PickRequest},
+};

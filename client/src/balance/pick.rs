@@ -4,7 +4,7 @@
 //! The candidate with the lowest expected cost is asked first, and equal ones take turns. Further copies go to members that
 //! differ from the first, as the [`Diversity`] rules say.
 
-use std::{cmp::Ordering, sync::Arc};
+use std::sync::Arc;
 
 /// How the members that get copies of one call should differ, and what they should have in common.
 ///
@@ -77,6 +77,19 @@ pub(crate) struct Labels {
     pub(crate) same: Vec<Option<Arc<str>>>,
 }
 
+impl Labels {
+    /// Whether members with these labels may get copies of one call.
+    pub(crate) fn may_share_call_with(&self, other: &Self) -> bool {
+        unlike(&self.hard, &other.hard) && alike(&self.same, &other.same)
+    }
+
+    /// One bit for each preferred label of which both have the same value. The first label is the highest bit.
+    fn shared_with(&self, other: &Self) -> u64 {
+        let pairs = self.preferred.iter().zip(&other.preferred).take(64);
+        pairs.fold(0, |bits, (one, other)| bits << 1 | u64::from(one.is_some() && one == other))
+    }
+}
+
 /// A member that may be asked.
 #[derive(Clone, Debug)]
 pub(crate) struct Candidate<'a> {
@@ -95,72 +108,50 @@ pub(crate) struct Choice {
     pub(crate) equals: usize,
 }
 
+/// Of a candidate that has no place yet. The lowest is next.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// It lacks a label that the first one requires.
+    is_other_kind: bool,
+    class: Class,
+    /// The preferred labels that earlier ones have, too.
+    shared: u64,
+}
+
 /// Puts the candidates in order. `turn` is the number of the call.
 pub(crate) fn choose(candidates: &[Candidate<'_>], turn: u64) -> Choice {
-    let (mut choice, mut best) = (Choice::default(), Vec::new());
-    let mut pool: Vec<usize> = (0..candidates.len()).collect();
+    let rank = |it: &Candidate<'_>| Rank { is_other_kind: false, class: it.class, shared: 0 };
+    let mut pool = Vec::from_iter(candidates.iter().map(rank).enumerate());
     pool.rotate_left(usize::try_from(turn).unwrap_or(0) % candidates.len().max(1));
-    for equal in [true, false] {
-        while !pool.is_empty()
-            && let Some(next) = next(candidates, &choice.order, &pool, equal, &mut best)
-        {
-            pool.retain(|i| *i != next);
-            choice.order.push(next);
-        }
-        if equal {
-            choice.equals = choice.order.len();
-        }
+
+    let mut choice = Choice::default();
+    while let Some(place) = best(pool.iter().map(|(index, rank)| (*rank, candidates[*index].cost))) {
+        let (next, rank) = pool.remove(place);
+        let asked = candidates[next].labels;
+        pool.retain_mut(|(index, rank)| {
+            let labels = candidates[*index].labels;
+            rank.is_other_kind |= choice.order.is_empty() && !alike(&labels.same, &asked.same);
+            rank.shared |= labels.shared_with(asked);
+            unlike(&labels.hard, &asked.hard)
+        });
+        choice.order.push(next);
+        choice.equals += usize::from(!rank.is_other_kind);
     }
     choice
 }
 
-/// The next member to ask. `equal`: only consider members that have the same required labels as the first
-/// one. `best` is scratch space.
-fn next(
-    all: &[Candidate<'_>],
-    asked: &[usize],
-    pool: &[usize],
-    equal: bool,
-    best: &mut Vec<usize>,
-) -> Option<usize> {
-    let allowed = |i: &&usize| {
-        let labels = all[**i].labels;
-        let unlike = asked.iter().all(|a| unlike(&labels.hard, &all[*a].labels.hard));
-        let alike = asked.first().is_none_or(|first| alike(&labels.same, &all[*first].labels.same));
-        unlike && (alike || !equal)
-    };
-    if let [last] = pool {
-        return allowed(&last).then_some(*last);
-    }
-    // First compare the class, then which preferred labels have been used already.
-    let rank = |i: &usize| {
-        let labels = all[*i].labels;
-        let is_used = |n: usize| {
-            labels.preferred[n].is_some()
-                && asked.iter().any(|a| all[*a].labels.preferred[n] == labels.preferred[n])
-        };
-        // One bit for each label. The first label is the highest bit.
-        let used = (0..labels.preferred.len().min(64)).fold(0, |bits, n| bits << 1 | u64::from(is_used(n)));
-        (all[*i].class, used)
-    };
-    // All members with the lowest rank, in the order of `pool`.
-    let mut lowest = None;
-    best.clear();
-    for i in pool.iter().filter(allowed) {
-        let rank = rank(i);
-        let order = lowest.as_ref().map_or(Ordering::Less, |lowest| rank.cmp(lowest));
-        if order.is_lt() {
-            lowest = Some(rank);
-            best.clear();
-        }
-        if order.is_le() {
-            best.push(*i);
-        }
-    }
-    let first = best.first()?;
-    let cheapest = best.iter().min_by(|a, b| all[**a].cost.total_cmp(&all[**b].cost))?;
+/// The place of the one to ask next, of members with a rank and a cost. The one whose turn it is comes first.
+pub(crate) fn best<R: Ord + Copy>(members: impl Iterator<Item = (R, f64)> + Clone) -> Option<usize> {
+    let lowest = members.clone().map(|(rank, _)| rank).min()?;
+    let mut costs =
+        members.enumerate().filter(|(_, (rank, _))| *rank == lowest).map(|(place, (_, cost))| (place, cost));
+
+    let (first, cost_of_first) = costs.next()?;
     // A small difference is only noise. Then the members take turns.
-    Some(if all[*cheapest].cost * CLEARLY_BETTER < all[*first].cost { *cheapest } else { *first })
+    match costs.min_by(|(_, one), (_, other)| one.total_cmp(other)) {
+        Some((cheapest, cost)) if cost * CLEARLY_BETTER < cost_of_first => Some(cheapest),
+        _ => Some(first),
+    }
 }
 
 /// Whether all values are known and different.

@@ -17,6 +17,7 @@ use tonic::Status;
 use tower::{ServiceExt as _, util::BoxService};
 use uuid::Uuid;
 use wardkeep_proto::{
+    attempt::LocalNode,
     causes::chain,
     checked::Checked,
     headers::{LOAD, find_header},
@@ -28,7 +29,8 @@ use crate::{
     Cost, Member, Stats,
     balance::{Condition, MemberHealth, Room, Sample},
     connection::{
-        AnyChannel, BoxFuture, ConnectError, Dialer, Peer, Pool, Stream, Tasks, Translator, Withdrawals,
+        AnyChannel, BoxFuture, ConnectError, ConnectHttp, Dialer, HttpServer, Peer, Pool, Stream, Tasks,
+        Withdrawals,
         endpoint::{Pings, address},
     },
     policy::HedgingLimits,
@@ -38,6 +40,10 @@ use crate::{
 #[derive(Clone)]
 pub(crate) struct Wiring {
     pub(crate) dialer: Dialer,
+    /// Set if the user's members speak plain HTTP.
+    pub(crate) connect_http: Option<ConnectHttp>,
+    /// Set if the member with a channel of the user is the node in this process.
+    pub(crate) local_node: Option<Arc<dyn LocalNode>>,
     pub(crate) stats: Arc<Stats>,
     pub(crate) hedging_limits: HedgingLimits,
     /// Grows each time a member becomes suspected.
@@ -62,8 +68,10 @@ pub(crate) struct Subchannel {
     pub(crate) record: Option<SocketAddr>,
     /// The user's channel to the member. Without one, connections of our own are used.
     pub(crate) custom: Option<AnyChannel>,
-    /// Set if the member does not speak gRPC.
-    pub(crate) translator: Option<Arc<dyn Translator>>,
+    /// Set if it is the node in this process.
+    pub(crate) local_node: Option<Arc<dyn LocalNode>>,
+    /// Set if it speaks plain HTTP.
+    pub(crate) http_server: Option<Arc<dyn HttpServer>>,
     /// If the member's address is invalid, this is the reason.
     pool: Result<Arc<Pool>, Arc<str>>,
     wiring: Wiring,
@@ -99,9 +107,9 @@ impl Subchannel {
         // gRPC's own clients send this authority over a Unix socket.
         let uri = if member.socket().is_some() { "http://localhost" } else { &member.uri };
         let uri = address(uri).map_err(|e| chain(&e).into());
-        let translator = match (&wiring.dialer.translate, &uri) {
-            (Some(translate), Ok(uri)) if custom.is_none() && !member.is_listed && !member.is_node => {
-                Some(translate(member, wiring.dialer.for_member(member, uri).into_connect(uri.clone())))
+        let http_server = match (&wiring.connect_http, &uri) {
+            (Some(connect), Ok(uri)) if custom.is_none() && !member.is_listed && !member.is_node => {
+                Some(connect(member, wiring.dialer.for_member(member, uri).into_connect(uri.clone())))
             }
             _ => None,
         };
@@ -113,7 +121,8 @@ impl Subchannel {
             }),
             record: member.address,
             name: member.name.as_str().into(),
-            translator,
+            http_server,
+            local_node: custom.as_ref().and(wiring.local_node.clone()),
             custom,
             pool: uri.map(|uri| Arc::new(Pool::new(uri.clone(), wiring.dialer.for_member(member, &uri)))),
             wiring: wiring.clone(),
@@ -142,7 +151,7 @@ impl Subchannel {
     /// Whether the member answers the handshake of a new connection.
     pub(crate) async fn is_alive(&self) -> bool {
         let Ok(pool) = &self.pool else { return false };
-        self.translator.is_some() || pool.is_alive().await
+        self.http_server.is_some() || pool.is_alive().await
     }
 
     /// Tries to connect if the member has been asked since the last check, and has not replied. A hedge mostly wins before an
@@ -174,13 +183,6 @@ impl Subchannel {
 
     /// A channel for calls of our own. Each uses the connection that other calls use at that time.
     pub(crate) fn channel(self: &Arc<Self>) -> AnyChannel {
-        if let Some(translator) = self.translator.clone() {
-            return AnyChannel::new(tower::service_fn(move |request: http::Request<_>| {
-                let translator = translator.clone();
-                let (head, body) = request.into_parts();
-                async move { translator.send(&head, body, &|| ()).await }
-            }));
-        }
         let link = Arc::downgrade(self);
         AnyChannel::new(tower::service_fn(move |request| {
             let link = link.upgrade();
@@ -287,9 +289,13 @@ impl Subchannel {
     pub(crate) fn record_load(&self, trailers: &HeaderMap) {
         let load = find_header(trailers, &LOAD).and_then(|load| load.to_str().ok()?.parse().ok());
         if let Some(load) = load.filter(|load| self.peer.trusted && (0.0..=1.0).contains(load)) {
-            let at = self.wiring.since_created(Instant::now());
-            self.health.lock().told_load(at, load);
+            self.told_load(load);
         }
+    }
+
+    pub(crate) fn told_load(&self, load: f64) {
+        let at = self.wiring.since_created(Instant::now());
+        self.health.lock().told_load(at, load);
     }
 
     pub(crate) fn room(&self, now: Instant) -> Room {
@@ -310,8 +316,8 @@ impl Subchannel {
     }
 
     async fn check_for_worker(self: Arc<Self>, sent: Duration) {
-        let ask = || match &self.translator {
-            Some(translator) => translator.ping(),
+        let ask = || match &self.http_server {
+            Some(server) => server.ping(),
             None => Box::pin(check::ask_grpc(BoxService::new(
                 Checked(self.channel()).map_err(Status::from_error),
             ))),

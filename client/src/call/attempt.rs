@@ -1,36 +1,28 @@
 //! One attempt: sends a copy of the request to one member, and judges the reply.
 
-use std::{
-    pin::pin,
-    sync::{Arc, atomic::Ordering::Relaxed},
-    time::Duration,
-};
+use std::{pin::pin, sync::Arc, time::Duration};
 
-use http::{HeaderName, HeaderValue, Response};
 use tokio::time::{Instant, timeout};
-use tonic::{Status, body::Body};
-use tower::{Service as _, ServiceExt as _};
+use tonic::Status;
 use tracing::{Instrument as _, Span, field};
 use wardkeep_proto::{
-    Error, call_span,
+    Error,
+    attempt::AttemptOptions,
+    call_span,
     causes::find,
     context::{self, RequestContext},
-    headers::{
-        AFFINITY, ALLOWANCE, GRPC_ACCEPT_ENCODING, HEDGE, RECORDED, RETRY, SERVED_BY, TIED, find_header,
-    },
+    headers::{HEDGE, SERVED_BY, find_header},
     load::Departure,
+    protocol::http::message::HttpReply,
     trace,
 };
 
 use crate::{
     Attempt, AttemptError, AttemptPhase, CallError, Ending,
-    balance::{Sample, Subchannel},
+    balance::Subchannel,
     call::{AttemptOutcome, Call, Outcome, Record, Verdict, lost, progress::Progress},
-    connection::{AnyChannel, BoxError, FROZEN},
+    connection::BoxError,
 };
-
-/// gRFC A6: the number of earlier attempts.
-const PREVIOUS: HeaderName = HeaderName::from_static("grpc-previous-rpc-attempts");
 
 /// An attempt. The call that started it has one clone, and the future that runs it has another.
 #[derive(Clone)]
@@ -40,10 +32,7 @@ pub(crate) struct RunningAttempt {
     pub(super) number: u32,
     /// No other attempt of the call was in progress when it started.
     pub(super) is_alone: bool,
-    /// See [`HEDGE`].
-    room_needed: Option<usize>,
-    /// See [`ALLOWANCE`].
-    keeps_allowance: bool,
+    pub(super) options: AttemptOptions,
     pub(super) started: Instant,
     pub(super) progress: Arc<Progress>,
 }
@@ -56,10 +45,17 @@ impl RunningAttempt {
         is_alone: bool,
         room_needed: Option<usize>,
         keeps_allowance: bool,
+        started: Instant,
     ) -> Self {
-        let started = Instant::now();
         link.asked(started, number as usize <= call.rules.first);
-        Self { call, link, number, is_alone, room_needed, keeps_allowance, started, progress: Arc::default() }
+        let options = AttemptOptions {
+            is_retry: number > 1 && is_alone,
+            room_needed,
+            keeps_allowance,
+            is_recorded: call.is_recorded,
+            is_tied: call.rules.tied.is_some(),
+        };
+        Self { call, link, number, is_alone, options, started, progress: Arc::default() }
     }
 
     /// Sends the request and judges the reply. Dropping the future resets the stream.
@@ -109,7 +105,7 @@ impl RunningAttempt {
     }
 
     pub(super) fn has_found_no_room(&self, outcome: &AttemptOutcome) -> bool {
-        self.room_needed.is_some()
+        self.options.room_needed.is_some()
             && matches!(outcome, AttemptOutcome::Refused(_, reply, _) if reply.headers().contains_key(HEDGE))
     }
 
@@ -121,11 +117,26 @@ impl RunningAttempt {
                 is_silent: self.progress.sent.get().is_some_and(|sent| sent.has_met_silence()),
             },
             // The member is well, and has left the repeat to us.
-            Outcome::Refused { .. } if self.keeps_allowance && outcome.losses() == 1 => {
+            Outcome::Refused { .. } if self.options.keeps_allowance && outcome.losses() == 1 => {
                 Outcome::Cut { is_node: false, is_silent: false }
             }
             other => other,
         }
+    }
+
+    /// The outcome of an attempt that has failed before the head of its reply.
+    pub(super) fn without_reply(&self, error: &BoxError) -> AttemptOutcome {
+        // The member is not to blame, and has not got a whole request.
+        if let Some(status) = self.call.template.payload.failure() {
+            let error = CallError::RequestUnreadable { method: self.call.method.path.to_string(), status };
+            return AttemptOutcome::Failed(error.into(), Outcome::Unfit);
+        }
+        // A lower layer may return a status. Then that is the member's answer.
+        if let Some(status) = find::<Status>(&**error) {
+            let reply = status.clone().into_http();
+            return AttemptOutcome::Refused(Error::from_status(status), reply, None);
+        }
+        lost(&self.link.peer, &**error)
     }
 
     /// What becomes of the work if the attempt is cancelled.
@@ -216,155 +227,27 @@ impl RunningAttempt {
         let delay = if self.is_alone { Duration::ZERO } else { self.started - call.started };
         let mut in_flight =
             link.enter(self.started, delay, self.departure_of_loser(), call.rules.session.is_some());
-        let request = || {
-            let mut request = call.template.request(progress.clone());
-            let headers = request.headers_mut();
-            context.write(headers, Instant::now());
-            trace::inject(span, headers);
-            if context.attempt > 1 {
-                headers.insert(PREVIOUS, HeaderValue::from(context.attempt - 1));
-                // The caller's own headers may have it, for example in a proxy.
-                headers.remove(RETRY);
-                headers.extend(self.is_alone.then(|| (RETRY, HeaderValue::from_static("1"))));
-            }
-            if let Some(workers) = self.room_needed
-                && link.is_node()
-            {
-                headers.insert(HEDGE, workers.into());
-            } else if find_header(headers, &HEDGE).is_some() {
-                headers.remove(HEDGE);
-            }
-            if self.keeps_allowance {
-                headers.insert(ALLOWANCE, HeaderValue::from_static("1"));
-            }
-            // A node chooses among its copies by the same value.
-            if let Some(name) = &call.shared.settings.affinity
-                && link.is_node()
-                && let Some(key) = headers.get(name).cloned()
-            {
-                headers.entry(AFFINITY).or_insert(key);
-            }
-            if call.is_recorded && link.is_node() {
-                headers.insert(RECORDED, HeaderValue::from_static("1"));
-            }
-            if call.rules.tied.is_some() {
-                headers.insert(TIED, HeaderValue::from_static("1"));
-            }
-            if call.rules.equal > 1 {
-                // Compressed answers may differ although their content is equal.
-                headers.insert(GRPC_ACCEPT_ENCODING, HeaderValue::from_static("identity"));
-            }
-            request
-        };
         // In a block, so that the future does not keep space for the reply twice.
-        let reply = {
-            let reply = match self.send(request).await {
+        let judging = {
+            let reply = match self.send(context, span).await {
                 Ok(reply) => reply,
                 Err(outcome) => {
                     in_flight.departure = Departure::Ended;
                     return outcome;
                 }
             };
+
             progress.reached(AttemptPhase::Body);
             let ours = link.peer.trusted && find_header(reply.headers(), &SERVED_BY).is_some();
             link.answered(ours);
             if let Some(sent) = progress.sent.get() {
                 sent.answered(ours);
             }
-            reply
+            if let Some(status) = HttpReply::status_of(&reply) {
+                return self.judge_http(in_flight, status, reply);
+            }
+            Box::pin(self.judge(in_flight, reply))
         };
-        self.judge(in_flight, reply).await.unwrap_or_else(|failed| failed)
-    }
-
-    /// Sends the request and waits for the reply's headers.
-    async fn send(
-        &self,
-        request: impl FnOnce() -> http::Request<Body>,
-    ) -> Result<Response<Body>, AttemptOutcome> {
-        let link = &self.link;
-        let sent = match (&link.translator, &link.custom) {
-            (Some(translator), _) => {
-                let template = &self.call.template;
-                let on_resend = || _ = self.progress.resent_at.set(Instant::now());
-                translator.send(&template.parts, template.body(self.progress.clone()), &on_resend).await
-            }
-            (None, Some(channel)) => Box::pin(self.send_over(channel.clone(), request)).await?,
-            (None, None) => {
-                let stream = link.stream().await.map_err(|error| lost(&link.peer, &error))?;
-                _ = self.progress.sent.set(stream.count());
-                match stream.send(request()) {
-                    Ok(reply) => tokio::select! {
-                        biased;
-                        reply = reply => reply,
-                        Some(()) = self.until_stream_is_frozen() => Err(FROZEN.into()),
-                    },
-                    Err(error) => Err(error),
-                }
-            }
-        };
-        sent.map_err(|error| {
-            // The member is not to blame, and has not got a whole request.
-            if let Some(status) = self.call.template.payload.failure() {
-                let error =
-                    CallError::RequestUnreadable { method: self.call.method.path.to_string(), status };
-                return AttemptOutcome::Failed(error.into(), Outcome::Unfit);
-            }
-            // A lower layer may return a status. Then that is the member's answer.
-            if let Some(status) = find::<Status>(&*error) {
-                let reply = status.clone().into_http();
-                return AttemptOutcome::Refused(Error::from_status(status), reply, None);
-            }
-            lost(&link.peer, &*error)
-        })
-    }
-
-    /// How long a stream without a message waits for a frozen member. It may be in the queue of a server with one thread, so one that
-    /// cannot move on to another member has as long as nginx gives it.
-    pub(super) fn patience_at_start(&self) -> Duration {
-        let can_move_on = self.call.method.plan.repeatable() && (self.number as usize) < self.call.members;
-        if can_move_on { Duration::ZERO } else { Duration::from_secs(60) }
-    }
-
-    /// Completes if the member freezes while the call is known to be a stream. A unary call waits for its
-    /// deadline: a server with one thread looks frozen while it computes the answer.
-    async fn until_stream_is_frozen(&self) -> Option<()> {
-        let is_stream = || self.call.method.streams_replies || self.progress.phase() < AttemptPhase::Headers;
-        is_stream().then(|| self.link.until_frozen(self.patience_at_start()))??.await;
-        is_stream().then_some(())
-    }
-
-    /// Sends the request over a channel of the user.
-    async fn send_over(
-        &self,
-        mut channel: AnyChannel,
-        request: impl FnOnce() -> http::Request<Body>,
-    ) -> Result<Result<Response<Body>, BoxError>, AttemptOutcome> {
-        let link = &self.link;
-        let request = || {
-            let mut request = request();
-            // The user's layers may read them.
-            request.extensions_mut().clone_from(&self.call.template.parts.extensions);
-            request
-        };
-        // Built when it can be sent, so that its `grpc-timeout` is right.
-        let mut sending = pin!(async { channel.ready().await?.call(request()).await });
-        // A call that cannot move on to another member waits until its own deadline.
-        if !self.call.method.plan.repeatable() {
-            return Ok(sending.await);
-        }
-        let limit = link.send_timeout();
-        loop {
-            let signs_of_life = link.signs_of_life.load(Relaxed);
-            match timeout(limit, &mut sending).await {
-                Ok(sent) => return Ok(sent),
-                Err(_) if self.progress.phase() > AttemptPhase::Connect => return Ok(sending.await),
-                // The member answers other calls, so this one is only waiting for a free stream.
-                Err(_) if link.signs_of_life.load(Relaxed) > signs_of_life => {}
-                Err(_) => {
-                    link.record(Instant::now(), self.call.method.key, Sample::Unreachable);
-                    return Err(AttemptError::NotSent { uri: link.peer.uri.clone(), limit }.into());
-                }
-            }
-        }
+        judging.await.unwrap_or_else(|failed| failed)
     }
 }

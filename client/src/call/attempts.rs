@@ -1,5 +1,8 @@
-//! Runs the attempts of one call. It carries out what the race decides, and tells the race what happens.
+//! Runs the attempts of one call.
+//!
+//! Most calls are answered by their first attempt, in time. Only the others get a [`Race`]: see [`racing`].
 
+mod racing;
 mod record;
 
 use std::{
@@ -12,26 +15,26 @@ use std::{
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use http::{HeaderMap, Response};
-use tokio::time::{Instant, sleep_until};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep_until},
+};
 use tonic::body::Body;
 use wardkeep_proto::{
-    Error, error::Code, headers::LOST, protocol::http::status_in, requests, v1::AttemptReason,
+    Error, error::Code, headers::LOST, protocol::http::message::HttpReply, requests, v1::AttemptReason,
 };
 
+use self::racing::News;
 use crate::{
     Attempt, AttemptList, AttemptPhase, Ending, Report, Winner,
     balance::{CallTargets, Subchannel},
-    call::{AttemptOutcome, Call, Decision, Event, Outcome, Race, Shared, Verdict, attempt::RunningAttempt},
+    call::{AttemptOutcome, Call, Race, Verdict, account_for_first_answer, attempt::RunningAttempt},
     connection::BoxFuture,
     is_deliberate,
     policy::rules,
     records::RecordCall,
     specificity,
 };
-
-/// How long an HTTP reply that is declined waits for a better one from a later attempt. Such requests have no deadline, and that
-/// attempt may be at a server that is frozen. For an earlier attempt it waits to the end, as the caller would without a hedge.
-const DECLINED_WAITS: Duration = Duration::from_secs(1);
 
 /// An attempt that was started, and what became of it.
 struct Started {
@@ -89,9 +92,15 @@ fn next_ended(begun: &mut [Started]) -> impl Future<Output = Option<(u32, Attemp
     })
 }
 
+type CallRace = Race<Arc<Subchannel>>;
+
 pub(crate) struct RunningAttempts {
     pub(crate) call: Arc<Call>,
-    race: Race<Arc<Subchannel>>,
+    targets: CallTargets,
+    /// `None` while the first attempt is the only one, and is neither late nor has failed.
+    race: Option<Box<CallRace>>,
+    /// The race also has the members that were not compared.
+    has_all_members: bool,
     /// Attempt `n` is at index `n - 1`.
     begun: Vec<Started>,
     /// The different answers, for a quorum.
@@ -108,10 +117,12 @@ pub(crate) struct RunningAttempts {
 }
 
 impl RunningAttempts {
-    pub(crate) fn new(call: Call, targets: CallTargets, record: Option<Arc<dyn RecordCall>>) -> Self {
+    pub(crate) fn new(call: Arc<Call>, targets: CallTargets, record: Option<Arc<dyn RecordCall>>) -> Self {
         Self {
-            race: Race::new(call.rules, targets.links, targets.equals),
-            call: Arc::new(call),
+            call,
+            targets,
+            race: None,
+            has_all_members: false,
             begun: Vec::with_capacity(1),
             answers: Vec::new(),
             declined: None,
@@ -122,97 +133,64 @@ impl RunningAttempts {
         }
     }
 
-    /// Runs the race to its end. Returns the reply for the caller, or `None` if all attempts failed.
-    pub(crate) async fn run(&mut self) -> Option<Response<Body>> {
+    /// Returns the reply for the caller, or `None` if all attempts have failed.
+    pub(crate) async fn run(&mut self, now: Instant) -> Option<Response<Body>> {
         let mut suspicions = self.call.rules.delay.map(|_| self.call.shared.members.suspicions());
-        let mut decision = self.race.begin();
-        let mut is_after_failure = false;
-        loop {
-            let stats = &self.call.shared.stats;
-            match decision {
-                Decision::Start(n) => (0..n).for_each(|_| self.start(is_after_failure)),
-                Decision::Again(_) => {
-                    stats.transparent.fetch_add(1, Relaxed);
-                    self.start(true);
-                }
-                Decision::Withdraw(attempts) => attempts.into_iter().for_each(|n| self.withdraw(n)),
-                Decision::Wait => {}
-                Decision::Deliver(number) => {
-                    stats.cancelled.fetch_add(self.race.running() as u64, Relaxed);
-                    return self.deliver(self.earliest_if_declined(number));
-                }
-                Decision::GiveUp => return None,
-            }
-            let call = &self.call;
-            let mut wake = self.race.wake_at().map(|at| call.started + at);
-            let declined = self.declined.filter(|(number, _)| !self.has_running_before(*number));
-            if let Some((number, until)) = declined {
-                if until <= Instant::now() {
-                    self.race.close_account(
-                        call.started.elapsed(),
-                        Some(number),
-                        &mut call.shared.budget.lock(),
-                    );
-                    return self.deliver(number);
-                }
-                wake = Some(wake.map_or(until, |wake| wake.min(until)));
-            }
-            let event = tokio::select! {
-                biased;
-                Some((number, outcome)) = next_ended(&mut self.begun) => {
-                    Some(self.ended(number, outcome))
-                }
-                () = call.began.notified(), if call.rules.tied.is_some() => self.find_begun(),
-                Some(()) = at(wake) => {
-                    declined.is_none_or(|(_, until)| wake < Some(until)).then_some(Event::Due)
-                }
-                Some(()) = async { suspicions.as_mut()?.changed().await.ok() }, if wake.is_some() => {
-                    Some(Event::Suspicion)
-                }
-                else => return None,
-            };
-            let now = Instant::now();
-            let passed = now.saturating_duration_since(self.call.started);
-            let shared = &self.call.shared;
-            let condition = |link: &Arc<Subchannel>| link.condition(now);
-            let room = |link: &Arc<Subchannel>| link.room(now);
-            is_after_failure = matches!(event, Some(Event::Ended(..)));
-            decision = match event {
-                Some(event) => {
-                    self.race.step(passed, event, &mut shared.budget.lock(), &shared.stats, condition, room)
-                }
-                None => Decision::Wait,
-            };
+        if !self.call.rules.begins_alone() {
+            return Box::pin(self.race(None, suspicions)).await;
         }
+
+        let has_equals = self.has_equals();
+        let keeps_allowance = self.call.rules.keeps_allowance(has_equals, self.call.rules.most == 1);
+        self.start(self.targets.first().clone(), false, None, keeps_allowance, now);
+        let delay = if has_equals && self.call.rules.most > 1 { self.call.rules.first_delay() } else { None };
+        let late_at = delay.map(|delay| self.call.started + delay);
+
+        let news = tokio::select! {
+            biased;
+            Some((_, outcome)) = next_ended(&mut self.begun) => match outcome {
+                AttemptOutcome::Good(..) => return self.deliver_first(outcome),
+                _ => News::Ended(1, Box::new(outcome)),
+            },
+            Some(()) = at(late_at) => News::Due,
+            Some(()) = suspected(&mut suspicions), if late_at.is_some() => News::Suspicion,
+            else => return None,
+        };
+        Box::pin(self.race(Some(news), suspicions)).await
     }
 
-    fn has_running_before(&self, number: u32) -> bool {
-        self.begun[..number as usize - 1].iter().any(|begun| begun.running.is_some())
+    /// Whether copies may go to another member than the first.
+    fn has_equals(&self) -> bool {
+        self.call.rules.repeatable && self.call.rules.targets > 1 && self.targets.has_equals()
     }
 
-    /// Of the replies that are declined, the caller gets that of the earliest attempt.
-    fn earliest_if_declined(&self, number: u32) -> u32 {
-        let outcome = self.begun[number as usize - 1].end.as_ref().and_then(|end| end.outcome.as_ref());
-        match (outcome, self.declined) {
-            (Some(AttemptOutcome::Declined(..)), Some((earliest, _))) => earliest,
-            _ => number,
-        }
+    /// The first attempt has been answered, and the call needs no race.
+    fn deliver_first(&mut self, mut outcome: AttemptOutcome) -> Option<Response<Body>> {
+        let now = Instant::now();
+        self.note_end(1, &mut outcome, now);
+        self.begun[0].end(now, Ending::Answered, Some(outcome), 0);
+        account_for_first_answer(
+            &self.call.rules,
+            now - self.call.started,
+            &mut self.call.shared.budget.lock(),
+        );
+        self.deliver(1, now)
     }
 
-    /// Starts the next attempt, at the member that the race has chosen.
-    fn start(&mut self, is_after_failure: bool) {
+    /// Starts the next attempt.
+    fn start(
+        &mut self,
+        link: Arc<Subchannel>,
+        is_after_failure: bool,
+        room_needed: Option<usize>,
+        keeps_allowance: bool,
+        now: Instant,
+    ) {
         self.call.shared.stats.attempts.fetch_add(1, Relaxed);
         let number = self.begun.len() as u32 + 1;
         let is_alone = self.begun.iter().all(|begun| begun.running.is_none());
-        let link = self.race.member(number).clone();
-        let attempt = RunningAttempt::new(
-            self.call.clone(),
-            link,
-            number,
-            is_alone,
-            self.race.room_needed(number),
-            self.race.keeps_allowance(),
-        );
+        let attempt =
+            RunningAttempt::new(self.call.clone(), link, number, is_alone, room_needed, keeps_allowance, now);
         let running: BoxFuture<_> = Box::pin(attempt.clone().run());
         self.begun.push(Started { attempt, running: Some(running), end: None, found_no_room: false });
 
@@ -230,77 +208,16 @@ impl RunningAttempts {
         }
     }
 
-    fn withdraw(&mut self, number: u32) {
-        let Shared { tasks, stats, .. } = &*self.call.shared;
-        stats.withdrawn.fetch_add(1, Relaxed);
-        let begun = &mut self.begun[number as usize - 1];
-        begun.end(Instant::now(), Ending::Withdrawn, None, 0);
-        if let Some(running) = begun.running.take()
-            && let Some(rest) =
-                begun.attempt.cancel(running, Ending::Withdrawn, self.verdict, tasks.room() > 0)
-        {
-            tasks.keep(1, rest);
-        }
-    }
-
-    /// Notes how an attempt has ended.
-    fn ended(&mut self, number: u32, mut outcome: AttemptOutcome) -> Event {
-        let begun = &mut self.begun[number as usize - 1];
-        let now = Instant::now();
-        if begun.attempt.has_found_no_room(&outcome) {
-            self.call.shared.stats.withdrawn.fetch_add(1, Relaxed);
-            begun.end(now, Ending::Withdrawn, None, 0);
-            begun.found_no_room = true;
-            return Event::NoRoom(number);
-        }
-        begun.attempt.record_end(&outcome, now);
+    /// Tells the member's health and the record how an attempt has ended.
+    fn note_end(&mut self, number: u32, outcome: &mut AttemptOutcome, now: Instant) {
+        let attempt = &self.begun[number as usize - 1].attempt;
+        attempt.record_end(outcome, now);
         if let Some(noted) = self.noted.get_mut(number as usize - 1) {
-            record::note_end(noted, &mut outcome, begun.attempt.link.is_node());
+            record::note_end(noted, outcome, attempt.link.is_node());
         }
-        let (ending, answer) = match &outcome {
-            AttemptOutcome::Good(_, bytes) if self.call.rules.equal > 1 => {
-                let known = self.answers.iter().position(|known| self.call.is_same_answer(known, bytes));
-                if known.is_none() {
-                    self.answers.push(bytes.clone());
-                }
-                (Ending::Answered, known.unwrap_or(self.answers.len() - 1) as u32)
-            }
-            AttemptOutcome::Good(..) => (Ending::Answered, 0),
-            AttemptOutcome::Declined(..) => {
-                let (earliest, _) = self.declined.get_or_insert((number, now + DECLINED_WAITS));
-                *earliest = number.min(*earliest);
-                (Ending::Answered, 0)
-            }
-            _ => (Ending::Failed(outcome.code()), 0),
-        };
-        let mut seen = begun.attempt.for_race(&outcome, answer);
-        self.race.count_losses(seen, outcome.losses());
-        // A `retryPolicy` goes by the code, which is not UNAVAILABLE for a reply that is not gRPC, for example.
-        if self.call.rules.retry.is_some()
-            && seen == (Outcome::Lost { never_sent: false })
-            && outcome.code() != Code::Unavailable
-        {
-            seen = Outcome::Refused { code: outcome.code(), pushback: None, unbegun: false };
-        }
-        if !self.call.template.payload.can_be_resent() {
-            seen = seen.without_resend();
-            self.race.commit();
-        }
-        begun.end(now, ending, Some(outcome), answer);
-        Event::Ended(number, seen)
     }
 
-    /// Finds an attempt whose member has begun the work.
-    fn find_begun(&self) -> Option<Event> {
-        let mut begun = (1..).zip(&self.begun);
-        let (number, _) =
-            begun.find(|(_, b)| b.end.is_none() && b.attempt.progress.begun.swap(false, Relaxed))?;
-        // Several attempts may have begun, but `Notify` only stores one notification.
-        self.call.began.notify_one();
-        Some(Event::Began(number))
-    }
-
-    fn deliver(&mut self, number: u32) -> Option<Response<Body>> {
+    fn deliver(&mut self, number: u32, now: Instant) -> Option<Response<Body>> {
         let (call, attempts) = (&self.call, self.begun.len() as u32);
         let begun = &mut self.begun[number as usize - 1];
         let end = begun.end.as_mut()?;
@@ -324,12 +241,15 @@ impl RunningAttempts {
         // The attempts that are cancelled now can be compared with the winner's time.
         self.verdict.won_in = Some(end.took);
         begun.attempt.link.wins.fetch_add(1, Relaxed);
-        reply.extensions_mut().insert(Winner {
-            node: begun.attempt.link.peer.name.clone(),
-            attempts,
-            elapsed: call.started.elapsed(),
-            sent_once: rules::sent_once(&call.method.plan, &call.rules).filter(|_| attempts == 1),
-        });
+        // An HTTP reply names its member itself.
+        if call.template.http.is_none() {
+            reply.extensions_mut().insert(Winner {
+                node: begun.attempt.link.peer.name.clone(),
+                attempts,
+                elapsed: now - call.started,
+                sent_once: rules::sent_once(&call.method.plan, &call.rules).filter(|_| attempts == 1),
+            });
+        }
         match self.noted.get_mut(number as usize - 1) {
             Some(noted) => noted.is_delivered = true,
             None => _ = reply.extensions_mut().insert(AttemptList(self.summaries())),
@@ -344,7 +264,7 @@ impl RunningAttempts {
     /// or all gave the same error. The caller gets it unchanged, so its ID can be looked up at the member.
     pub(crate) fn common_error(&mut self) -> Option<Response<Body>> {
         if let Some(number) = self.reply_of_program() {
-            return self.deliver(number);
+            return self.deliver(number, Instant::now());
         }
         let mut heard = Vec::new();
         for (number, begun) in (1..).zip(&self.begun) {
@@ -368,13 +288,14 @@ impl RunningAttempts {
         let same = |outcome: &AttemptOutcome| refused(outcome) && outcome.error().is_some_and(like);
         let one = heard.iter().all(|(_, other, _)| Arc::ptr_eq(other, link));
         let is_kept = self.call.keeps_status(error) && heard.iter().all(|(.., it)| it.error().is_some());
-        (one || is_kept || heard.iter().all(|(.., outcome)| same(outcome))).then(|| self.deliver(number))?
+        (one || is_kept || heard.iter().all(|(.., outcome)| same(outcome)))
+            .then(|| self.deliver(number, Instant::now()))?
     }
 
     /// The attempt with the best HTTP reply, if all have failed. Callers get a program's own page rather than our error.
     fn reply_of_program(&self) -> Option<u32> {
         let has_page = |begun: &Started| match begun.end.as_ref().and_then(|end| end.outcome.as_ref()) {
-            Some(AttemptOutcome::Refused(_, reply, _)) => status_in(reply.headers()).is_some(),
+            Some(AttemptOutcome::Refused(_, reply, _)) => HttpReply::of(reply).is_some(),
             _ => false,
         };
         let failed = || self.begun.iter().rfind(|begun| has_page(begun)).map(|begun| begun.attempt.number);
@@ -383,14 +304,15 @@ impl RunningAttempts {
 
     /// Tells the caller in the `head` of a failed reply how many servers have lost the call.
     pub(crate) fn add_losses(&self, head: &mut HeaderMap) {
-        if self.race.losses() > 0 && self.call.shared.settings.shares_allowance {
-            head.insert(LOST, self.race.losses().into());
+        let losses = self.race.as_ref().map_or(0, |race| race.losses());
+        if losses > 0 && self.call.shared.settings.shares_allowance {
+            head.insert(LOST, losses.into());
         }
     }
 
     /// Whether the call is not sent again because it may have killed nodes.
     pub(crate) fn is_fatal(&self) -> bool {
-        self.race.is_fatal()
+        self.race.as_ref().is_some_and(|race| race.is_fatal())
     }
 
     /// What became of each attempt, for the caller and the observer.
@@ -422,16 +344,25 @@ async fn at(time: Option<Instant>) -> Option<()> {
     Some(())
 }
 
+/// Waits until some member has become suspected. Returns `None` at once if the call does not ask.
+async fn suspected(suspicions: &mut Option<watch::Receiver<u64>>) -> Option<()> {
+    suspicions.as_mut()?.changed().await.ok()
+}
+
 impl Drop for RunningAttempts {
     /// Tells the budget if the call has had no result, and cancels the attempts that still run.
     fn drop(&mut self) {
+        let is_running = self.begun.iter().any(|begun| begun.running.is_some());
+        if is_running && self.race.is_none() {
+            self.race = Some(self.begin_race().0);
+        }
         if let Some(record) = self.record.take() {
             record.sent(self.take_record());
         }
-        if self.race.has_open_account() {
-            self.race.close_account(self.call.started.elapsed(), None, &mut self.call.shared.budget.lock());
+        if let Some(race) = self.race.as_mut().filter(|race| race.has_open_account()) {
+            race.close_account(self.call.started.elapsed(), None, &mut self.call.shared.budget.lock());
         }
-        if self.begun.iter().all(|begun| begun.running.is_none()) {
+        if !is_running {
             return;
         }
         let tasks = &self.call.shared.tasks;

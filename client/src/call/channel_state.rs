@@ -15,10 +15,10 @@ use wardkeep_proto::{affinity::Affinity, protocol::http::is_http, sync::Mutex};
 
 use crate::{
     CallError, CallObserver, Codes, FATAL, Stats,
-    balance::{Asking, CallTargets, Members, Source, affinity},
+    balance::{Asking, CallTargets, Members, PickRequest, Source, affinity},
     call::{Timings, Window},
     connection::{Tasks, endpoint::CONNECT_TIMEOUT},
-    policy::{AttemptBudget, HedgingLimits, Methods, Plan},
+    policy::{AttemptBudget, HedgingLimits, Methods, Plan, ReplicationPolicy},
     records::FindRecords,
 };
 
@@ -168,29 +168,33 @@ impl Shared {
         Some(Affinity::Cache(affinity::hash(value.as_bytes())))
     }
 
-    /// Returns the members to ask, in order. If none is known yet, it waits for the first view of the
-    /// directory, or for the first look-up of names.
-    pub(crate) async fn candidates(
+    /// The members to ask. `None` if none is known.
+    pub(crate) fn pick(
         &self,
         method: &Method,
         affinity: Option<Affinity>,
+        policy: ReplicationPolicy,
+        now: Instant,
+    ) -> Option<CallTargets> {
+        let at = self.members.wiring.since_created(now);
+        let asking = Asking { method: method.key, repeatable: method.plan.repeatable(), at };
+        self.members.pick(&method.path, PickRequest { asking, affinity, policy })
+    }
+
+    /// Like [`Self::pick`], but waits for the first view of the directory, or for the first look-up of names.
+    pub(crate) async fn wait_for_members(
+        &self,
+        method: &Method,
+        affinity: Option<Affinity>,
+        policy: ReplicationPolicy,
     ) -> Result<CallTargets, CallError> {
-        let order = || {
-            let at = self.members.wiring.since_created(Instant::now());
-            let asking = Asking { method: method.key, repeatable: method.plan.repeatable(), at };
-            self.members.order(&method.path, asking, affinity)
-        };
-        if let Some(order) = order() {
-            return Ok(order);
-        }
+        let pick = || self.pick(method, affinity, policy, Instant::now());
         let mut source = self.source.clone();
-        // The result does not matter. The next call of `order` shows whether there are members now.
-        let _ = Box::pin(timeout(
-            self.settings.connect_timeout,
-            source.wait_for(|source| source.seen || order().is_some()),
-        ))
-        .await;
+        // The result does not matter. The next pick shows whether there are members now.
+        let _ =
+            timeout(self.settings.connect_timeout, source.wait_for(|source| source.seen || pick().is_some()))
+                .await;
         let why = || self.source.borrow().why_none.clone();
-        order().ok_or_else(|| CallError::NoMembers { method: method.path.to_string(), why: why() })
+        pick().ok_or_else(|| CallError::NoMembers { method: method.path.to_string(), why: why() })
     }
 }

@@ -16,7 +16,6 @@ use wardkeep_proto::{
     framing::Framing,
     headers::{BEGAN, FATE, GRPC_ACCEPT_ENCODING, GRPC_STATUS, RETRY_PUSHBACK, find_header},
     load::Departure,
-    protocol::http::status_in,
 };
 
 use super::streaming::{reply_pause, unless_paused};
@@ -39,11 +38,6 @@ impl RunningAttempt {
         reply: Response<Body>,
     ) -> Result<AttemptOutcome, AttemptOutcome> {
         let (call, peer) = (&self.call, &self.link.peer);
-        if call.method.plan.reading == Reading::Http
-            && let Some(status) = status_in(reply.headers())
-        {
-            return Box::pin(self.judge_envelope(in_flight, status, reply)).await;
-        }
         let (mut head, mut body) = reply.into_parts();
         // A trailers-only reply is complete. Anything after it is ignored.
         if find_header(&head.headers, &GRPC_STATUS).is_some() {
@@ -178,15 +172,19 @@ impl RunningAttempt {
     }
 }
 
-pub(super) async fn next_frame(peer: &Peer, body: &mut Body) -> Result<Frame<Bytes>, AttemptOutcome> {
+async fn next_frame(peer: &Peer, body: &mut Body) -> Result<Frame<Bytes>, AttemptOutcome> {
     let status = match body.frame().await {
         Some(Ok(frame)) => return Ok(frame),
         Some(Err(status)) => status,
         None => return Err(unended(peer, body).into()),
     };
-    let error = AttemptError::Transport { uri: peer.uri.clone(), cause: peer.cause(&status) };
-    // The server had begun to answer, so it did process the request.
-    Err(AttemptOutcome::Failed(error.into(), loss(&status).without_resend()))
+    Err(broken_reply(peer, &status))
+}
+
+/// The server had begun to answer, so it did process the request.
+pub(super) fn broken_reply(peer: &Peer, cause: &Status) -> AttemptOutcome {
+    let error = AttemptError::Transport { uri: peer.uri.clone(), cause: peer.cause(cause) };
+    AttemptOutcome::Failed(error.into(), loss(cause).without_resend())
 }
 
 /// Reads what follows a head that only said that the work has begun. The late metadata is added to the head.
@@ -214,7 +212,7 @@ async fn late_metadata(
 /// Whether the reply has come far enough to be given to the caller before it has ended.
 fn commits(reading: Reading, seen: &Framing) -> bool {
     match reading {
-        Reading::Pass | Reading::Headers | Reading::Http => true,
+        Reading::Pass | Reading::Headers => true,
         Reading::Whole => false,
         Reading::Unknown => seen.begun > 1,
     }

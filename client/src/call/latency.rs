@@ -27,7 +27,7 @@ pub(crate) type Timings = Arc<Mutex<Window>>;
 pub(crate) struct Window {
     current: Histogram<u32>,
     previous: Histogram<u32>,
-    began: Instant,
+    ends: Instant,
     /// The percentiles that have been asked for, by percent.
     cached: Vec<(f64, Duration)>,
     /// Samples since they were computed.
@@ -39,7 +39,13 @@ impl Window {
     pub(crate) fn new(now: Instant) -> Self {
         let longest = MAX_RECORDED.as_micros() as u64;
         let empty = || Histogram::new_with_bounds(1, longest, 2).expect("the bounds are valid");
-        Self { current: empty(), previous: empty(), began: now, cached: Vec::new(), new_samples: 0 }
+        Self {
+            current: empty(),
+            previous: empty(),
+            ends: now + WINDOW_LENGTH,
+            cached: Vec::new(),
+            new_samples: 0,
+        }
     }
 
     /// Records how long an attempt took. An attempt that was cancelled is recorded with the time until then.
@@ -82,13 +88,12 @@ impl Window {
 
     /// Starts a new window if the current one is over.
     fn rotate(&mut self, now: Instant) {
-        let passed = now.saturating_duration_since(self.began);
-        if passed < WINDOW_LENGTH || self.current.len() < MIN_SAMPLES {
+        if now < self.ends || self.current.len() < MIN_SAMPLES {
             return;
         }
         std::mem::swap(&mut self.current, &mut self.previous);
         self.current.reset();
-        self.began = now;
+        self.ends = now + WINDOW_LENGTH;
         self.cached.clear();
     }
 }

@@ -9,7 +9,7 @@ pub(crate) mod cancel;
 pub(crate) mod channel_state;
 pub(crate) mod classify;
 mod decompress;
-mod envelope;
+mod http;
 pub(crate) mod identify;
 pub(crate) mod latency;
 pub(crate) mod outcome;
@@ -17,6 +17,7 @@ pub(crate) mod progress;
 pub(crate) mod race;
 pub(crate) mod reply;
 pub(crate) mod request;
+mod send;
 mod streaming;
 
 pub(crate) use self::{attempts::*, channel_state::*, latency::*, outcome::*, race::*, reply::*, request::*};
@@ -26,7 +27,8 @@ use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
 };
 
-use http::{Request, Response};
+use ::http::{Request, Response};
+use bytes::Bytes;
 use tokio::{sync::Notify, time::Instant};
 use tonic::{Status, body::Body};
 use uuid::Uuid;
@@ -34,7 +36,8 @@ use wardkeep_proto::{
     Kind,
     affinity::Affinity,
     context::{self, RequestContext},
-    headers::{ALLOWANCE, find_header},
+    headers::{ALLOWANCE, remove_header},
+    protocol::http::message::HttpRequest,
 };
 
 use crate::{
@@ -56,19 +59,19 @@ pub(crate) fn call(
     started: Instant,
     record: Option<Arc<dyn RecordCall>>,
 ) -> impl Future<Output = Result<Response<Body>, Status>> + Send {
+    let http = HttpRequest::of(&request).cloned();
     let (mut parts, body) = request.into_parts();
     // A handler may pass on the headers of its own call.
-    let has_allowance =
-        find_header(&parts.headers, &ALLOWANCE).is_some() && parts.headers.remove(ALLOWANCE).is_some();
+    let has_allowance = remove_header(&mut parts.headers, &ALLOWANCE).is_some();
     async move {
         shared.stats.calls.fetch_add(1, Relaxed);
         let deadline = context.limit(started).map(|_| context.deadline);
         let allowed = context.remaining(started);
-        let overdue =
-            || CallError::Deadline { method: context.method.to_string(), allowed, attempts: Vec::new() };
-        let fail = |error: CallError| {
+        let fail = |error: Option<CallError>| {
+            let overdue =
+                || CallError::Deadline { method: context.method.to_string(), allowed, attempts: Vec::new() };
             shared.stats.failed_calls.fetch_add(1, Relaxed);
-            context::sync_scope(context.clone(), || Status::from(error.into_error()))
+            context::sync_scope(context.clone(), || Status::from(error.unwrap_or_else(overdue).into_error()))
         };
         let affinity = shared.affinity(&method, &parts.headers);
         let session = affinity.and_then(Affinity::session);
@@ -76,42 +79,44 @@ pub(crate) fn call(
         // 1. What is known about the method: whether it may be repeated, its policy and its latencies. The first view
         //    of the directory may say that it may be.
         if !method.plan.repeatable() && shared.members.is_empty() {
-            let first_view = Box::pin(shared.candidates(&method, affinity));
-            by(deadline, pin!(first_view)).await.unwrap_or_else(|| Err(overdue())).map_err(fail)?;
+            let first_view = shared.wait_for_members(&method, affinity, method.plan.policy);
+            Box::pin(in_time(deadline, first_view)).await.map_err(fail)?;
             method = shared.method(&method.path);
         }
-        let Method { path, plan, timings, .. } = &*method;
-        let plan = &if session.is_some() {
-            Plan { policy: ReplicationPolicy::Single, ..*plan }
+        let plan = if session.is_some() {
+            Plan { policy: ReplicationPolicy::Single, ..method.plan }
         } else if context.served().is_some() {
-            plan.while_serving()
+            method.plan.while_serving()
         } else {
-            *plan
+            method.plan
         };
         let settings = &shared.settings;
 
-        // 2. A request that may be sent several times is buffered. Then the members are put in order.
-        let prepared = {
-            let prepare = pin!(async {
-                let payload = match plan.repeatable() {
-                    true => Payload::read(body, settings.max_request_bytes, path, plan.reading).await?,
-                    false => Payload::once(body, plan.retry.is_some()),
-                };
-                Ok((payload, shared.candidates(&method, affinity).await?.under(plan.policy)))
-            });
-            by(deadline, prepare).await
+        // 2. A request that may be sent several times is buffered. Then its first member is chosen.
+        let payload = if http.as_ref().is_some_and(|request| request.is_whole) {
+            Payload::Shared(Bytes::new())
+        } else if plan.repeatable() {
+            let reading = Payload::read(body, settings.max_request_bytes, &method.path, plan.reading);
+            in_time(deadline, reading).await.map_err(fail)?
+        } else {
+            Payload::once(body, plan.retry.is_some())
         };
-        let (payload, targets) = match prepared.unwrap_or_else(|| Err(overdue())) {
-            Ok(prepared) => prepared,
-            Err(error) => return Err(fail(error)),
+        let mut now = Instant::now();
+        let targets = match shared.pick(&method, affinity, plan.policy, now) {
+            Some(targets) => targets,
+            None => {
+                let first_view = shared.wait_for_members(&method, affinity, plan.policy);
+                let targets = Box::pin(in_time(deadline, first_view)).await.map_err(fail)?;
+                now = Instant::now();
+                targets
+            }
         };
 
         // 3. How many copies are allowed. There are fewer while the members are busy.
-        let plan = &payload.plan(plan);
-        let began_at = shared.members.wiring.since_created(started);
-        let latencies = || timings.lock();
-        let info = CallInfo { method: method.key, began_at };
+        let plan = &payload.plan(&plan);
+        let info = CallInfo { method: method.key, began_at: shared.members.wiring.since_created(started) };
         let level = shared.budget.lock().begin_call(info, targets.utilisation, plan.policy.width().0);
+        let percentile = |percent| method.timings.lock().percentile(started, percent);
         let mut rules = Rules {
             rounds: settings.hedging_limits.rounds,
             spread: fastrand::f64(),
@@ -119,43 +124,41 @@ pub(crate) fn call(
             call: info,
             session,
             observes: settings.observes,
-            ..rules::of(plan, level, settings.fatal, |percent| latencies().percentile(started, percent))
+            ..rules::of(plan, level, settings.fatal, percentile)
         };
         if has_allowance && settings.shares_allowance && rules.equal == 1 && rules.retry.is_none() {
             rules.most = 1;
         }
-        let call = Call {
+        let call = Arc::new(Call {
             shared: shared.clone(),
-            template: Template { parts, payload },
-            method: method.clone(),
+            template: Template { parts, http, payload },
+            method,
             rules,
-            members: targets.links.len(),
+            members: targets.count(),
             context: context.clone(),
             id,
             started,
             allowed,
             began: Notify::new(),
             is_recorded: record.is_some(),
-        };
-        let mut running = Box::new(RunningAttempts::new(call, targets, record));
-        race(&mut running).await.map_err(|error| {
-            let mut status = fail(error);
+        });
+
+        // 4. The attempts run, and one of them wins.
+        let mut running = RunningAttempts::new(call, targets, record);
+        let ended = by(deadline, pin!(running.run(now))).await;
+        conclude(&mut running, ended).map_err(|error| {
+            let mut status = fail(Some(error));
             running.add_losses(status.metadata_mut().as_mut());
             status
         })
     }
 }
 
-/// Runs the attempts of a call until there is a result.
-async fn race(running: &mut RunningAttempts) -> Result<Response<Body>, CallError> {
-    // 4. The race decides when attempts start and which reply wins. It does no I/O: `running` carries out its
-    //    decisions.
-    let ended = {
-        let call = &running.call;
-        let deadline = call.context.limit(call.started).map(|_| call.context.deadline);
-        let run = pin!(running.run());
-        by(deadline, run).await
-    };
+/// The result of a call. `ended` is `None` after its deadline, and `Some(None)` if all attempts have failed.
+fn conclude(
+    running: &mut RunningAttempts,
+    ended: Option<Option<Response<Body>>>,
+) -> Result<Response<Body>, CallError> {
     let call = running.call.clone();
     let Call { method, rules, context, allowed, .. } = &*call;
     let path = || method.path.to_string();
@@ -199,6 +202,14 @@ async fn race(running: &mut RunningAttempts) -> Result<Response<Body>, CallError
         observer.called(&CallSummary { method: &method.path, code, elapsed, attempts: &attempts });
     }
     result
+}
+
+/// The error is `None` if the deadline has passed.
+async fn in_time<T>(
+    deadline: Option<Instant>,
+    step: impl Future<Output = Result<T, CallError>>,
+) -> Result<T, Option<CallError>> {
+    by(deadline, pin!(step)).await.ok_or(None)?.map_err(Some)
 }
 
 /// Runs a future until the deadline, if there is one. Returns `None` if that has passed.

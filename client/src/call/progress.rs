@@ -24,7 +24,7 @@ pub(crate) struct Progress {
     /// The request on its connection. Not set before it is sent, nor if the channel is the user's, which must
     /// cope with resets by itself.
     pub(crate) sent: OnceLock<SentRequest>,
-    /// When a translator has sent the request a second time.
+    /// When a plain HTTP server has got the request a second time.
     pub(crate) resent_at: OnceLock<Instant>,
     /// What the attempt cost. Only the first report counts.
     pub(crate) cost: Arc<OnceLock<Cost>>,

@@ -12,7 +12,7 @@ use http::{HeaderMap, request::Parts};
 use http_body::{Body as HttpBody, Frame};
 use http_body_util::BodyExt as _;
 use tonic::{Status, body::Body};
-use wardkeep_proto::{framing::Framing, sync::Mutex};
+use wardkeep_proto::{framing::Framing, protocol::http::message::HttpRequest, sync::Mutex};
 
 use crate::{
     AttemptPhase, CallError,
@@ -143,12 +143,21 @@ const ADDED_HEADERS: usize = 4;
 /// What the requests of all attempts have in common.
 pub(crate) struct Template {
     pub(crate) parts: Parts,
+    /// Set if the call carries one. The payload is then the rest of its body.
+    pub(crate) http: Option<Arc<HttpRequest>>,
     pub(crate) payload: Payload,
 }
 
 impl Template {
+    pub(crate) fn is_in_memory(&self) -> bool {
+        matches!(self.payload, Payload::Shared(_))
+    }
+
     /// Makes the body for one attempt.
     pub(crate) fn body(&self, progress: Arc<Progress>) -> Body {
+        if self.http.as_ref().is_some_and(|request| request.is_whole) {
+            return Body::empty();
+        }
         Body::new(Sending { payload: Some(self.payload.clone()), turn: 0, sent: 0, progress })
     }
 
@@ -161,7 +170,9 @@ impl Template {
             (method.clone(), uri.clone(), *version);
         // A clone would have no room for the added headers.
         let copy = request.headers_mut();
-        *copy = HeaderMap::try_with_capacity(headers.keys_len() + ADDED_HEADERS).unwrap_or_default();
+        if !headers.is_empty() {
+            *copy = HeaderMap::try_with_capacity(headers.keys_len() + ADDED_HEADERS).unwrap_or_default();
+        }
         headers.iter().for_each(|(name, value)| _ = copy.append(name, value.clone()));
         request
     }
@@ -182,15 +193,14 @@ impl StreamedBody {
         let frame = ready!(Pin::new(rest).poll_frame(cx));
         match &frame {
             Some(Ok(frame)) => {
-                if let Some(chunk) = frame.data_ref() {
-                    *sent += 1;
-                    self.size += chunk.len();
-                    self.cannot_replay |= self.size > self.limit;
-                    if self.cannot_replay {
-                        self.kept = Vec::new();
-                    } else {
-                        self.kept.push(chunk.clone());
-                    }
+                *sent += 1;
+                self.size += frame.data_ref().map_or(0, Bytes::len);
+                // Trailers are not kept.
+                self.cannot_replay |= self.size > self.limit || frame.is_trailers();
+                if self.cannot_replay {
+                    self.kept = Vec::new();
+                } else {
+                    self.kept.extend(frame.data_ref().cloned());
                 }
             }
             Some(Err(status)) => (self.cannot_replay, self.failure) = (true, Some(status.clone())),
@@ -291,10 +301,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_body_that_was_not_begun_can_be_sent_by_the_next_attempt() {
-        let template = Template {
-            parts: http::Request::new(()).into_parts().0,
-            payload: Payload::once(body(&["x"]), false),
-        };
+        let template = template(&["x"]);
         drop(template.request(Arc::default()));
         let progress = Arc::new(Progress::default());
         let request = template.request(progress.clone());
@@ -306,7 +313,7 @@ mod tests {
     #[tokio::test]
     async fn a_request_has_been_sent_with_its_last_chunk() {
         let payload = Payload::once(Body::new(http_body_util::Full::from("x")), false);
-        let template = Template { parts: http::Request::new(()).into_parts().0, payload };
+        let template = Template { parts: http::Request::new(()).into_parts().0, http: None, payload };
         let progress = Arc::new(Progress::default());
         let mut body = template.request(progress.clone()).into_body();
         body.frame().await.unwrap().unwrap();
@@ -315,7 +322,11 @@ mod tests {
     }
 
     fn template(chunks: &[&'static str]) -> Template {
-        Template { parts: http::Request::new(()).into_parts().0, payload: Payload::once(body(chunks), false) }
+        Template {
+            parts: http::Request::new(()).into_parts().0,
+            http: None,
+            payload: Payload::once(body(chunks), false),
+        }
     }
 
     async fn text(request: http::Request<Body>) -> Result<Bytes, Status> {

@@ -24,7 +24,7 @@ use wardkeep_proto::{
 use crate::{
     Member, Stats,
     connection::{
-        BoxError, BoxFuture, CancelLimits, ConnectError, Connection, Driver, Io, Translator,
+        BoxError, BoxFuture, CancelLimits, ConnectError, Connection, Driver, HttpServer, Io,
         endpoint::tcp_connector, first_to_answer, interleaved,
     },
 };
@@ -34,8 +34,8 @@ const NO_ADDRESS: &str = "the host name has no address";
 /// Opens a connection to one member, with TLS if it has that, and speaks nothing on it.
 pub(crate) type Connect = Arc<dyn Fn() -> BoxFuture<Result<Box<dyn Io>, BoxError>> + Send + Sync>;
 
-/// Makes the translator for a member that does not speak gRPC.
-pub(crate) type Translate = Arc<dyn Fn(&Member, Connect) -> Arc<dyn Translator> + Send + Sync>;
+/// Makes the way to a member that speaks plain HTTP.
+pub(crate) type ConnectHttp = Arc<dyn Fn(&Member, Connect) -> Arc<dyn HttpServer> + Send + Sync>;
 
 /// Connects to a Unix socket, whatever the address is.
 #[cfg(unix)]
@@ -59,8 +59,6 @@ pub(crate) struct Dialer {
     pub(crate) tls: Option<Arc<dyn Tls>>,
     /// Replaces `tls` for members with `https://` that are not from the directory.
     pub(crate) member_tls: Option<Arc<dyn ClientTls>>,
-    /// Set if the user's members do not speak gRPC.
-    pub(crate) translate: Option<Translate>,
     /// Replaces the look-up of the host.
     address: Option<SocketAddr>,
     /// Who has to answer if the connection has TLS.
@@ -88,7 +86,6 @@ impl Dialer {
             dial,
             tls: None,
             member_tls: None,
-            translate: None,
             address: None,
             server: Server::Supervisor,
             supervisors: None,
@@ -135,8 +132,9 @@ impl Dialer {
         let accepted = Arc::new(AtomicBool::new(false));
         let connector = self.connector(tls, accepted.clone());
         let connect = async |address: Uri| {
+            let dialled = tokio::time::Instant::now();
             let io = connector.clone().oneshot(address).await?;
-            Connection::open(io.into_inner(), self.cancels.per_second, self.tasks.clone()).await
+            Connection::open(io.into_inner(), dialled, self.cancels.per_second, self.tasks.clone()).await
         };
         let opening = async {
             let best = match &supervisors {

@@ -4,6 +4,7 @@
 //! complete at once gets a task, which ends with its call.
 
 use std::{
+    future::poll_fn,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
@@ -54,16 +55,17 @@ pub(super) struct Connection {
 
 impl Connection {
     /// Starts HTTP/2 on `io`, and waits for the server's SETTINGS. A connection that was only accepted may
-    /// belong to a process that never answers. `tasks` gets those that send bodies.
+    /// belong to a process that never answers. `tasks` gets those that send bodies. `io` has been `dialled` then.
     pub(super) async fn open(
         io: Box<dyn Io>,
+        dialled: Instant,
         cancels_per_second: u32,
         tasks: TaskTracker,
     ) -> Result<(Self, Driver), BoxError> {
         let (io, settings) = SettingsReader::attach(io);
         let io = BatchedWrites::new(io);
         let received = io.received();
-        let (requests, mut driven) = endpoint::http2().handshake(io).await?;
+        let (requests, mut driven) = endpoint::http2_nearby().handshake(io).await?;
         let pings = driven.ping_pong();
         let settings = select! {
             biased;
@@ -73,7 +75,9 @@ impl Connection {
         let settings = settings.map_err(|_| CLOSED)??;
         let cancels = Mutex::new(Cancels::new(cancels_per_second));
         let is_silent = Arc::new(AtomicBool::new(false));
-        let driver = Driver { connection: driven, pings, received, is_silent: is_silent.clone() };
+        let wider_window = endpoint::wider_window(dialled.elapsed());
+        let driver =
+            Driver { connection: driven, wider_window, pings, received, is_silent: is_silent.clone() };
         Ok((Self { requests, settings, tasks, cancels, opened: Instant::now(), is_silent }, driver))
     }
 
@@ -158,6 +162,8 @@ impl SentRequest {
 /// Does the connection's I/O.
 pub(super) struct Driver {
     connection: client::Connection<BatchedWrites<Hooked<SettingsReader>>>,
+    /// Set if the server is far.
+    wider_window: Option<u32>,
     pings: Option<PingPong>,
     /// Number of bytes that the server has sent.
     received: Arc<AtomicUsize>,
@@ -171,7 +177,15 @@ impl Driver {
     /// # Errors
     /// Fails unless one of the two sides has closed the connection in order.
     pub(super) async fn run(self, pings: Pings, is_used: impl Fn() -> bool) -> Result<(), BoxError> {
-        let Self { connection, pings: ping_pong, received, is_silent } = self;
+        let Self { mut connection, mut wider_window, pings: ping_pong, received, is_silent } = self;
+        let connection = poll_fn(|cx| {
+            let polled = connection.poll_unpin(cx);
+            // h2 takes it once the server has acknowledged our first SETTINGS.
+            if wider_window.take_if(|size| connection.set_initial_window_size(*size).is_ok()).is_some() {
+                cx.waker().wake_by_ref();
+            }
+            polled
+        });
         let is_due = || pings == Pings::Quick || is_used();
         let silent = async {
             until_silent(ping_pong, pings.times(), &received, is_due).await;

@@ -8,16 +8,16 @@
 pub(crate) mod dial;
 pub(crate) mod happy_eyeballs;
 pub(crate) mod http2;
+pub(crate) mod http_server;
 pub(crate) mod peer;
 pub(crate) mod pool;
 pub(crate) mod reset_budget;
 pub(crate) mod settings;
 pub(crate) mod tasks;
-pub(crate) mod translator;
 pub(crate) mod withdrawal;
 
 pub(crate) use self::{
-    dial::*, happy_eyeballs::*, http2::*, peer::*, pool::*, reset_budget::*, tasks::*, translator::*,
+    dial::*, happy_eyeballs::*, http_server::*, http2::*, peer::*, pool::*, reset_budget::*, tasks::*,
     withdrawal::*,
 };
 

@@ -25,8 +25,6 @@ pub(crate) enum Reading {
     Headers,
     /// To its trailers, or to the start of a second message. For methods that are not in the descriptors.
     Unknown,
-    /// To the end of its first message. For the envelope of an HTTP reply, which has its status in its head.
-    Http,
 }
 
 /// How a call is carried out.
@@ -178,7 +176,7 @@ impl Methods {
 
     /// Decides how an HTTP request is carried out.
     pub(crate) fn plan_for_http(&self, is_safe: bool) -> Plan {
-        let once = Plan { reading: Reading::Http, ..Plan::once(SentOnce::NotIdempotent) };
+        let once = Plan::once(SentOnce::NotIdempotent);
         let policy = match self.default {
             _ if !is_safe => return once,
             // These two need the replies of gRPC.

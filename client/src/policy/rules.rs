@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use wardkeep_proto::v1::NotHedged;
+
 use crate::{
     Codes, SentOnce,
     policy::{
@@ -170,6 +172,43 @@ pub(crate) struct Rules {
 }
 
 impl Rules {
+    /// Whether the call begins with one attempt, whose answer would end it.
+    pub(crate) fn begins_alone(&self) -> bool {
+        self.first == 1 && self.equal == 1 && self.tied.is_none()
+    }
+
+    /// When the first attempt is late.
+    pub(crate) fn first_delay(&self) -> Option<Duration> {
+        // The adaptive delay of a new method is a guess, and may be longer than the deadline.
+        self.delay.map(|delay| if self.is_adaptive { delay.min(self.until / 2) } else { delay })
+    }
+
+    /// Whether the retry budget applies. A policy of a service config does what gRFC A6 says, as in any other client.
+    pub(crate) fn is_budgeted(&self) -> bool {
+        self.repeatable && self.ours && self.retry.is_none()
+    }
+
+    /// Whether a node or a proxy that gets an attempt has to leave all repeats to its sender.
+    pub(crate) fn keeps_allowance(&self, has_equals: bool, is_last: bool) -> bool {
+        let has_other_attempts = (self.first > 1 || self.delay.is_some()) && has_equals;
+        self.repeatable && self.equal == 1 && !self.observes && (has_other_attempts || is_last)
+    }
+
+    /// Why a call with so many attempts could get no hedge, however late it were.
+    pub(crate) fn why_never_hedged(&self, attempts: usize, has_equals: bool) -> Option<NotHedged> {
+        if !self.repeatable {
+            Some(NotHedged::NotSafe)
+        } else if self.session.is_some() {
+            Some(NotHedged::Session)
+        } else if self.delay.is_none() || attempts >= self.most {
+            Some(NotHedged::Policy)
+        } else if !has_equals {
+            Some(NotHedged::NoOtherCopy)
+        } else {
+            None
+        }
+    }
+
     /// The request is sent once. Another member gets it only if the first has never seen it.
     pub(crate) fn once(fatal: Codes) -> Self {
         Self {

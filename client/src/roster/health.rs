@@ -17,7 +17,10 @@ use tower::{ServiceExt as _, util::BoxService};
 use wardkeep_proto::{affinity::MAX_SILENCE, checked::Checked, text::clean};
 
 use super::{Roster, checks::Health};
-use crate::balance::{Condition, Subchannel};
+use crate::{
+    NotReady,
+    balance::{Condition, Subchannel},
+};
 
 /// The pause between two checks, and how long each may take.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -85,7 +88,7 @@ async fn judge_silence(link: &Subchannel, answered: Instant) {
         if let Some(frozen) = link.frozen.get() {
             frozen.send_replace(answered.elapsed());
         }
-    } else if answered.elapsed() >= MAX_SILENCE && link.translator.is_some() {
+    } else if answered.elapsed() >= MAX_SILENCE && link.http_server.is_some() {
         // An HTTP server has no handshake. So its calls get hedges later, and none is cut.
         link.set_reported(Condition::Unhealthy);
     }
@@ -138,6 +141,14 @@ fn record(
 /// Returns the health, and the reason if it is bad. `None` if there is no answer in time.
 async fn check(link: &Arc<Subchannel>, service: &str, before: Health) -> Option<(Health, String)> {
     let limit = if before.takes_calls() { INTERVAL } else { UNREADY_TIMEOUT };
+    if let Some(server) = &link.http_server {
+        return Some(match timeout(limit, server.check()).await.ok()? {
+            Ok(()) => (Health::NoHealthService, String::new()),
+            Err(NotReady::Down(cause)) => (Health::Down, link.peer.cause(&*cause)),
+            Err(NotReady::NotServing(why)) => (Health::NotServing, why),
+        });
+    }
+
     let unknown = || (Health::UnknownName, format!("its health service does not know {service:?}"));
     let status = match timeout(limit, ask(link, service)).await.ok()? {
         Ok(SERVING) => return Some((Health::Serving, String::new())),

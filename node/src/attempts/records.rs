@@ -7,6 +7,7 @@ use http::HeaderMap;
 use tokio::time::Instant;
 use uuid::Uuid;
 use wardkeep_proto::{
+    attempt::AttemptOptions,
     duration,
     error::Code,
     headers, protocol,
@@ -35,18 +36,14 @@ pub(crate) enum Origin {
 }
 
 impl Origin {
-    pub(crate) fn of(headers: &HeaderMap) -> Self {
-        let mut origin = Self::Client { is_retry: false };
-        for name in headers.keys() {
-            if name == headers::SHADOW {
-                return Self::Wardkeep;
-            } else if name == headers::RECORDED {
-                origin = Self::Proxy;
-            } else if name == headers::RETRY && origin != Self::Proxy {
-                origin = Self::Client { is_retry: true };
-            }
+    pub(crate) fn of(headers: &HeaderMap, options: AttemptOptions) -> Self {
+        if headers::find_header(headers, &headers::SHADOW).is_some() {
+            Self::Wardkeep
+        } else if options.is_recorded {
+            Self::Proxy
+        } else {
+            Self::Client { is_retry: options.is_retry }
         }
-        origin
     }
 }
 

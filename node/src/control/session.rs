@@ -165,8 +165,11 @@ impl Supervisor {
                 TokioIo::new(io)
             }
         };
-        let channel =
-            self.endpoint.connect_with_connector(self.connector.clone().map_response(counted)).await?;
+        let channel = wardkeep_proto::endpoint::connected_channel(
+            &self.endpoint,
+            wardkeep_proto::tls::boxed(self.connector.clone().map_response(counted)),
+        )
+        .await?;
         Ok((channel, received))
     }
 }

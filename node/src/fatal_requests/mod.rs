@@ -211,7 +211,7 @@ pub(crate) struct Recogniser {
     method: Arc<str>,
     run: Run,
     /// Set if a part of the message has not arrived yet.
-    begun: Option<Box<Begun>>,
+    begun: Option<Begun>,
 }
 
 struct Begun {
@@ -234,7 +234,7 @@ impl Recogniser {
         let begun = self.begun.get_or_insert_with(|| {
             let mut hasher = hasher(self.rules.key);
             hasher.write(self.method.as_bytes());
-            Box::new(Begun { hasher, header: [0; HEADER], seen: 0 })
+            Begun { hasher, header: [0; HEADER], seen: 0 }
         });
         for (byte, known) in part.iter().zip(begun.header.iter_mut().skip(begun.seen)) {
             *known = *byte;

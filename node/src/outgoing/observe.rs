@@ -20,7 +20,7 @@ use wardkeep_proto::{
     error::{Code, read_headers},
     headers::{self, GRPC_STATUS, find_header},
     outgoing::{Observer, Reply},
-    protocol::grpc::is_about_server,
+    protocol::{grpc::is_about_server, http::message::HttpReply},
 };
 
 use super::{
@@ -53,6 +53,10 @@ impl Observer for CopyCalls {
             call.replied(reply.headers());
             if find_header(reply.headers(), &GRPC_STATUS).is_some() {
                 call.end_with(reply.headers());
+                return Ok(reply);
+            }
+            if HttpReply::of(&reply).is_some() {
+                call.end(Some(Outcome::Answered), None);
                 return Ok(reply);
             }
             Ok(reply.map(|body| Body::new(Observed { body, call })))

@@ -12,7 +12,7 @@ use std::{
 };
 
 use http::HeaderMap;
-use wardkeep_proto::headers::{PRIORITY, RETRY, find_header};
+use wardkeep_proto::headers::{PRIORITY, find_header};
 
 use super::tenants::Tenant;
 
@@ -32,8 +32,8 @@ pub enum Priority {
 
 impl Priority {
     /// The priority that a request asks for, if any. `attempt` is its number among those of the same call.
-    pub(crate) fn of(headers: &HeaderMap, attempt: u32) -> Option<Self> {
-        if attempt > 1 && find_header(headers, &RETRY).is_none_or(|value| value != "1") {
+    pub(crate) fn of(headers: &HeaderMap, attempt: u32, is_retry: bool) -> Option<Self> {
+        if attempt > 1 && !is_retry {
             return Some(Self::Copy);
         }
         Self::named(find_header(headers, &PRIORITY)?.to_str().ok()?)
@@ -266,10 +266,9 @@ mod tests {
 
     #[test]
     fn a_retry_keeps_its_priority_and_a_further_copy_does_not() {
-        let mut headers = HeaderMap::from_iter([(PRIORITY, "critical".parse().unwrap())]);
-        assert_eq!(Priority::of(&headers, 1), Some(Priority::Critical));
-        assert_eq!(Priority::of(&headers, 2), Some(Priority::Copy));
-        headers.insert(RETRY, 1.into());
-        assert_eq!(Priority::of(&headers, 2), Some(Priority::Critical));
+        let headers = HeaderMap::from_iter([(PRIORITY, "critical".parse().unwrap())]);
+        assert_eq!(Priority::of(&headers, 1, false), Some(Priority::Critical));
+        assert_eq!(Priority::of(&headers, 2, false), Some(Priority::Copy));
+        assert_eq!(Priority::of(&headers, 2, true), Some(Priority::Critical));
     }
 }

@@ -14,13 +14,13 @@ use http_body_util::BodyExt as _;
 use tokio::time::{Instant, timeout};
 use tonic::{Code, body::Body};
 use wardkeep_proto::{
-    context::{NEVER, RequestContext, format_timeout},
-    headers::{GRPC_STATUS, GRPC_TIMEOUT, RETRY_PUSHBACK, SERVED_BY, find_header},
+    context::{NEVER, format_timeout, parse_timeout},
+    headers::{GRPC_STATUS, GRPC_TIMEOUT, REQUEST_ID, RETRY_PUSHBACK, SERVED_BY, find_header},
     load::hash,
 };
 use wardkeep_server::well_formed::{refuse, unbegun};
 
-use super::{CallInfo, CallQueue, Limit, QueueSettings};
+use super::{CallInfo, CallQueue, Entry, Limit, QueueFull, QueueSettings};
 use crate::error::NodeError;
 
 /// Lets as many calls through as its servers have workers, or else all until they are overloaded. Clones share the queue.
@@ -74,28 +74,18 @@ impl WorkerQueue {
             return send(request, false).await;
         }
         let arrived = Instant::now();
-        let context = RequestContext::from_headers(request.uri().path(), request.headers(), arrived);
-        let call = CallInfo {
-            route: hash(context.method.as_bytes()),
-            request: context.identified.then_some(context.request_id),
-            timeout: context.limit(arrived).or(self.default_deadline),
-            ..CallInfo::default()
-        };
-        let permit =
-            match timeout(call.timeout.unwrap_or(NEVER), self.queue.arrive(arrived, call, None).admitted())
-                .await
-            {
+        let call = self.describe(&request);
+        let permit = match self.queue.arrive(arrived, call, None) {
+            Entry::Admitted(permit) => permit,
+            entry => match Box::pin(timeout(call.timeout.unwrap_or(NEVER), entry.admitted())).await {
                 Ok(Ok(permit)) => permit,
-                Ok(Err(full)) => {
-                    let mut refusal = unbegun(refuse(full.error("members").into()));
-                    refusal.headers_mut().insert(RETRY_PUSHBACK, (full.pushback.as_millis() as u64).into());
-                    return Ok(refusal);
-                }
+                Ok(Err(full)) => return Ok(refusal(&full)),
                 Err(_) => {
-                    let late = NodeError::DeadlineExceeded { method: context.method.to_string() };
+                    let late = NodeError::DeadlineExceeded { method: request.uri().path().to_owned() };
                     return Ok(unbegun(refuse(late.into())));
                 }
-            };
+            },
+        };
 
         if permit.has_waited
             && let Some(timeout) = call.timeout
@@ -122,4 +112,21 @@ impl WorkerQueue {
             }))
         }))
     }
+
+    fn describe(&self, request: &Request<Body>) -> CallInfo {
+        let text = |name| find_header(request.headers(), &name)?.to_str().ok();
+        let timeout = text(GRPC_TIMEOUT).and_then(parse_timeout).filter(|timeout| *timeout < NEVER / 2);
+        CallInfo {
+            route: hash(request.uri().path().as_bytes()),
+            request: text(REQUEST_ID).and_then(|id| id.parse().ok()),
+            timeout: timeout.or(self.default_deadline),
+            ..CallInfo::default()
+        }
+    }
+}
+
+fn refusal(full: &QueueFull) -> Response<Body> {
+    let mut refusal = unbegun(refuse(full.error("members").into()));
+    refusal.headers_mut().insert(RETRY_PUSHBACK, (full.pushback.as_millis() as u64).into());
+    refusal
 }

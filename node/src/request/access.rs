@@ -5,6 +5,7 @@ use std::sync::Arc;
 use http::Request;
 use tonic::body::Body;
 use wardkeep_proto::{
+    attempt::Entrance,
     headers::{CALLER_IS_UP, ENTRANCE, JOINED_ENTRANCE, ON_BEHALF_OF, OTHER_USER, find_header},
     identity::{Identity, Role},
     protocol::grpc::{is_about_server, method_of},
@@ -139,6 +140,18 @@ pub(crate) fn check(
         // The caller hears that there is no such service.
         (None, Caller::Known { .. }) => Ok(()),
     }
+}
+
+/// Whether a call through the entrance in this process needs no [`check`]: its ward is open to strangers, and its caller is one.
+pub(crate) fn is_open_to_all(
+    request: &Request<Body>,
+    entrance: Entrance,
+    route: &Route,
+    configured: &ConfiguredLimits,
+) -> bool {
+    !has_rules(route, configured)
+        && (!entrance.is_joined || configured.is_public(service_of(request)))
+        && find_header(request.headers(), &ON_BEHALF_OF).is_none()
 }
 
 /// A machine that has joined must expose no more than that entrance, whatever its own file says.

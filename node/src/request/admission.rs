@@ -2,22 +2,17 @@
 
 use std::sync::Arc;
 
-use http::{HeaderMap, Response};
+use http::Response;
 use tokio::{task::yield_now, time::Instant};
 use tonic::{Status, body::Body};
 use tracing::Instrument as _;
-use wardkeep_proto::{
-    Error, context,
-    error::Code,
-    headers::{HEDGE, REQUEST_ID, find_header},
-    load::hash,
-};
+use wardkeep_proto::{Error, context, error::Code, headers::HEDGE, load::hash};
 use wardkeep_server::well_formed::unbegun;
 
 use crate::{
     error::NodeError,
     overload::{CallInfo, CallPermit, Entry, OverLimit, QueueFull},
-    request::Call,
+    request::{Arrived, Call},
     results::Caller,
     ward::Live,
 };
@@ -33,10 +28,9 @@ pub(crate) enum Rejection {
 }
 
 /// The reply to a hedge for which the ward has no room. That is no error, and is not counted: the call has another attempt.
-pub(super) fn refuse_hedge(live: &Live, headers: &HeaderMap) -> Option<Response<Body>> {
-    let text = |name| find_header(headers, &name)?.to_str().ok();
-    let workers: usize = text(HEDGE)?.parse().ok()?;
-    let request = text(REQUEST_ID)?.parse().ok()?;
+pub(super) fn refuse_hedge(live: &Live, arrived: &Arrived) -> Option<Response<Body>> {
+    let workers = arrived.options.room_needed.filter(|_| arrived.context.identified)?;
+    let request = arrived.context.request_id;
     let has_room = live.call_queue.as_ref().is_none_or(|queue| queue.has_room())
         && live.copies.as_ref().is_none_or(|copies| copies.have_room_for_hedge(request, workers));
     if has_room {

@@ -14,11 +14,15 @@ use std::{
 };
 
 use bytes::Bytes;
+use http::HeaderMap;
 use http_body::{Body as _, Frame, SizeHint};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Status, body::Body};
-use wardkeep_proto::Error;
+use wardkeep_proto::{
+    Error,
+    protocol::http::{envelope, message::HttpRequest},
+};
 use wardkeep_server::panics;
 
 use crate::{
@@ -55,6 +59,25 @@ pub(crate) struct Inbound {
 }
 
 impl Inbound {
+    /// For the body that follows this head.
+    ///
+    /// # Errors
+    /// Fails if the ward must not get the request.
+    pub(crate) fn begin_with(&mut self, head: &HttpRequest) -> Result<(), Status> {
+        if self.tenant.is_none() && self.recogniser.is_none() {
+            return Ok(());
+        }
+        // All nodes of a fleet have to see the same bytes, so they are those of the wire.
+        self.passed(&envelope::first_part(head))
+    }
+
+    fn passed(&mut self, data: &[u8]) -> Result<(), Status> {
+        if let Some(tenant) = &self.tenant {
+            tenant.passed(data.len());
+        }
+        self.recognise(data)
+    }
+
     /// Finds out which request this is.
     ///
     /// # Errors
@@ -103,12 +126,7 @@ impl http_body::Body for Inbound {
         if let Poll::Ready(Some(Ok(frame))) = &polled
             && let Some(data) = frame.data_ref()
         {
-            if let Some(tenant) = &self.tenant {
-                tenant.passed(data.len());
-            }
-            if let Err(refusal) = self.recognise(data) {
-                return Poll::Ready(Some(Err(refusal)));
-            }
+            self.passed(data)?;
         }
         if polled.is_pending() != self.is_waiting {
             self.is_waiting = polled.is_pending();
@@ -172,26 +190,41 @@ impl Holder {
     }
 }
 
+/// What a response body has, which says how it fails.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Content {
+    /// Those of gRPC. An error is in the trailers.
+    Messages,
+    /// Trailers are the application's, so an error stays one.
+    Http,
+    /// Programs often end these by closing their connection. Only the caller hears of that.
+    Subscription,
+}
+
+type Item = Result<Frame<Bytes>, Status>;
+
 /// The response body of a call.
 pub(crate) struct CallBody {
     body: Holder,
+    content: Content,
     /// A frame that was read ahead, so that a complete response releases its ward before it is sent.
-    next: Option<Frame<Bytes>>,
+    next: Option<Item>,
     /// The frame after `next`.
-    after_next: Option<Frame<Bytes>>,
+    after_next: Option<Item>,
     /// The whole body has been read from the ward.
     pub(crate) finished: bool,
     call: Arc<Call>,
     interruption: Interruption,
 }
 
-type Polled = Poll<Option<Result<Frame<Bytes>, Status>>>;
+type Polled = Poll<Option<Item>>;
 
 impl CallBody {
-    pub(crate) fn new(inner: Body, guard: CallGuard, call: Arc<Call>) -> Self {
+    pub(crate) fn new(inner: Body, content: Content, guard: CallGuard, call: Arc<Call>) -> Self {
         let finished = inner.is_end_stream();
         Self {
             body: Holder::Own((!finished).then_some(OpenBody { inner, guard })),
+            content,
             next: None,
             after_next: None,
             finished,
@@ -233,9 +266,8 @@ impl CallBody {
         }
     }
 
-    /// Polls the ward's body. Call it within the call's [scope](Call::scope). Panics and errors become well-formed
-    /// trailers.
-    fn poll_ward(&mut self, cx: &mut Context<'_>) -> Poll<Option<Frame<Bytes>>> {
+    /// Polls the ward's body. Call it within the call's [scope](Call::scope). Panics and errors become well-formed.
+    fn poll_ward(&mut self, cx: &mut Context<'_>) -> Polled {
         let begun = self.call.is_metered().then(Instant::now);
         let polled: Option<Result<Polled, Error>> = self.body.with(|body| {
             let body = body.as_mut()?;
@@ -262,6 +294,10 @@ impl CallBody {
                 self.finish();
                 Poll::Ready(None)
             }
+            Ok(Poll::Ready(Some(Err(status)))) if self.content == Content::Subscription => {
+                self.finish();
+                Poll::Ready(Some(Err(status)))
+            }
             Ok(Poll::Ready(Some(Err(status)))) => Poll::Ready(Some(self.fail(Error::from_status(&status)))),
             Ok(Poll::Ready(Some(Ok(mut frame)))) => {
                 // The fence: replies of an aborted incarnation are dropped and counted.
@@ -273,22 +309,30 @@ impl CallBody {
                     tenant.passed(frame.data_ref().map_or(0, Bytes::len));
                 }
                 if let Some(trailers) = frame.trailers_mut() {
-                    if self.call.live.forwards() {
-                        self.body.with_guard(|guard| guard.progress.program_ended(trailers));
-                    }
-                    self.call.check_end(trailers);
-                    self.finish();
-                    self.call.add_fate_and_load(trailers);
+                    self.end_with(trailers);
                 } else if self.call.should_end(ended.unwrap_or_else(Instant::now)) {
                     return Poll::Ready(Some(self.end_early()));
                 }
-                Poll::Ready(Some(frame))
+                Poll::Ready(Some(Ok(frame)))
             }
         }
     }
 
+    fn end_with(&mut self, trailers: &mut HeaderMap) {
+        if self.content != Content::Messages {
+            self.finish();
+            return;
+        }
+        if self.call.live.forwards() {
+            self.body.with_guard(|guard| guard.progress.program_ended(trailers));
+        }
+        self.call.check_end(trailers);
+        self.finish();
+        self.call.add_fate_and_load(trailers);
+    }
+
     /// The next frame for the caller.
-    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Frame<Bytes>>> {
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Polled {
         let ready = match self.take_next() {
             Some(frame) => frame,
             None => match self.poll_ward(cx) {
@@ -300,14 +344,14 @@ impl CallBody {
                 }
             },
         };
-        if ready.is_data() && !self.finished && self.next.is_none() {
+        if ready.as_ref().is_ok_and(Frame::is_data) && !self.finished && self.next.is_none() {
             self.read_ahead(cx);
         }
         Poll::Ready(Some(ready))
     }
 
     /// Takes a frame that was read ahead.
-    fn take_next(&mut self) -> Option<Frame<Bytes>> {
+    fn take_next(&mut self) -> Option<Item> {
         std::mem::replace(&mut self.next, self.after_next.take())
     }
 
@@ -338,14 +382,17 @@ impl CallBody {
     }
 
     /// Ends the body early: the ward was stopped, the call was withdrawn, or its deadline passed.
-    fn end_early(&mut self) -> Frame<Bytes> {
+    fn end_early(&mut self) -> Item {
         self.fail(self.call.error_after_start())
     }
 
-    /// Ends the body with this error in its trailers.
-    fn fail(&mut self, error: Error) -> Frame<Bytes> {
+    /// Ends the body with this error.
+    fn fail(&mut self, error: Error) -> Item {
         self.finish();
-        self.call.error_trailers(error)
+        match self.content {
+            Content::Messages => Ok(self.call.error_trailers(error)),
+            Content::Http | Content::Subscription => Err(self.call.record_error(error).into()),
+        }
     }
 
     fn finish(&mut self) {
@@ -376,9 +423,9 @@ impl http_body::Body for CallBody {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
         if self.finished {
-            return Poll::Ready(self.take_next().map(Ok));
+            return Poll::Ready(self.take_next());
         }
-        self.call.scope().run(|| self.poll_next(cx)).map(|frame| frame.map(Ok))
+        self.call.scope().run(|| self.poll_next(cx))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -24,6 +24,7 @@ use tonic::{Status, body::Body};
 use tracing::Instrument as _;
 use wardkeep_proto::{
     Error,
+    attempt::AttemptOptions,
     context::{self, RequestContext},
     error::{Code, OUTCOME_UNKNOWN},
     headers, trace,
@@ -44,10 +45,8 @@ pub(crate) struct Call {
     pub(crate) live: Arc<Live>,
     pub(crate) parts: Arc<CallParts>,
     pub(crate) span: tracing::Span,
-    /// Whether the response headers are sent as soon as the work begins.
-    pub(crate) is_tied: bool,
-    /// A proxy keeps a record of it, and wants to know which copies have had it.
-    pub(crate) is_recorded: bool,
+    /// Its sender is in this process, and needs no headers to hear of an HTTP reply.
+    pub(crate) is_local: bool,
     pub(crate) priority: Priority,
     /// Set if the node distinguishes tenants.
     pub(crate) tenant: OnceLock<Arc<TenantCall>>,
@@ -99,12 +98,23 @@ impl Call {
     /// The shared run of a deduplicated call. It can outlive the call that started it, because other attempts
     /// may wait for its reply.
     pub(crate) fn for_shared_run(first: &Self, cancellation: CancellationToken) -> Self {
-        let parts =
-            CallParts::new(first.context().clone(), first.parts.caller.clone(), Some(cancellation), None);
-        let (live, span, answered) = (first.live.clone(), first.span.clone(), AtomicBool::new(false));
-        let (priority, tenant) = (first.priority, first.tenant.clone());
-        let timing = Timing::new(Instant::now(), first.timing.caller);
-        Self { live, parts, span, is_tied: false, is_recorded: false, priority, tenant, answered, timing }
+        let options = AttemptOptions { is_tied: false, is_recorded: false, ..first.parts.options };
+        let caller = first.parts.caller.clone();
+        Self {
+            live: first.live.clone(),
+            parts: CallParts::new(first.context().clone(), caller, Some(cancellation), None, options),
+            span: first.span.clone(),
+            is_local: false,
+            priority: first.priority,
+            tenant: first.tenant.clone(),
+            answered: AtomicBool::new(false),
+            timing: Timing::new(Instant::now(), first.timing.caller),
+        }
+    }
+
+    /// Whether the response headers are sent as soon as the work begins.
+    pub(crate) fn is_tied(&self) -> bool {
+        self.parts.options.is_tied
     }
 
     pub(crate) fn context(&self) -> &Arc<RequestContext> {
@@ -214,11 +224,14 @@ impl Call {
         }
         // Only clients of ours send an ID, and only they ask.
         if self.context().identified {
-            let home = &self.incarnation().home;
-            let load = self.live.call_queue.as_ref().and_then(|call_queue| call_queue.load());
-            let percent = load.unwrap_or_else(|| home.utilisation.percent(&home.runtime));
-            headers.insert(headers::LOAD, utilisation::header(percent));
+            headers.insert(headers::LOAD, utilisation::header(self.load_percent()));
         }
+    }
+
+    pub(super) fn load_percent(&self) -> usize {
+        let home = &self.incarnation().home;
+        let load = self.live.call_queue.as_ref().and_then(|call_queue| call_queue.load());
+        load.unwrap_or_else(|| home.utilisation.percent(&home.runtime))
     }
 
     pub(crate) fn scope(&self) -> Scope {

@@ -84,7 +84,7 @@ pub(crate) async fn serve(
         Ok(FoundReply::Wait(waiting)) => waiting,
         Ok(FoundReply::Answer(answer)) => {
             let reply = answer.to_response(&call, Some("replayed"));
-            return if call.is_tied { early_headers::respond(call, ready(reply)) } else { reply };
+            return if call.is_tied() { early_headers::respond(call, ready(reply)) } else { reply };
         }
         // Nobody reads this reply, so it is not logged.
         Ok(FoundReply::CallerGone) => return refuse(NodeError::Cancelled.into()),
@@ -103,7 +103,7 @@ pub(crate) async fn serve(
             Err(error) => answered_call.fail(error),
         }
     };
-    if call.is_tied { early_headers::respond(call, answer) } else { answer.await }
+    if call.is_tied() { early_headers::respond(call, answer) } else { answer.await }
 }
 
 enum FoundReply {

@@ -9,11 +9,18 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use futures_util::{FutureExt as _, future::BoxFuture};
+use futures_util::{
+    FutureExt as _,
+    future::{self, BoxFuture},
+};
 use http::{HeaderMap, Request, Response};
+use http_body::Body as _;
 use tokio::time::Instant;
 use tonic::body::Body;
-use wardkeep_proto::{Error, headers};
+use wardkeep_proto::{
+    Error, headers,
+    protocol::http::message::{HttpReply, HttpRequest},
+};
 use wardkeep_server::{
     panics::{self, Contained},
     well_formed::refuse,
@@ -22,8 +29,9 @@ use wardkeep_server::{
 use crate::{
     error::NodeError,
     overload::{CallPermit, turns::Turn},
-    request::{Call, CallBody, CallGuard, Inbound, Interruption, Registration, isolated},
-    serving::CallersFault,
+    request::{Call, CallBody, CallGuard, Content, Inbound, Interruption, Registration, isolated},
+    results::Outcome,
+    serving::{CallersFault, callers_fault},
     stall::{Code, Tracked},
     ward::{CallProgress, EndOnDrop, WardContext},
 };
@@ -34,7 +42,7 @@ impl Call {
         self: Arc<Self>,
         permit: Option<Arc<CallPermit>>,
         registration: Registration,
-        request: Request<Body>,
+        mut request: Request<Body>,
     ) -> Handler {
         let incarnation = self.incarnation();
         let work = incarnation.heart.work();
@@ -55,24 +63,27 @@ impl Call {
             permit,
             registration,
         };
-        let inbound = |inner| Inbound {
-            inner,
+        let mut inbound = Inbound {
+            inner: std::mem::take(request.body_mut()),
             progress,
             permit: waiting_permit,
             tenant: self.tenant().cloned(),
             is_waiting: false,
             recogniser,
         };
-        let mut request = request.map(|body| Body::new(inbound(body)));
+        let blocked = HttpRequest::of(&request).and_then(|head| inbound.begin_with(head).err());
+        *request.body_mut() = Body::new(inbound);
+
         request.extensions_mut().insert(WardContext::of_call(incarnation.clone(), self.parts.clone()));
         if self.live.forwards() {
             request.extensions_mut().insert(guard.progress.clone());
         } else if let Some(attempt) = self.attempt() {
             *attempt.losers.lock() = Some(incarnation.calls().losers.clone());
         }
-        let serving = Some(Contained::new(match self.live.record.interceptor() {
-            Some(interceptor) => interceptor.serve(&self.live, request),
-            None => self.live.service.serve(request),
+        let serving = Some(Contained::new(match (blocked, self.live.record.interceptor()) {
+            (Some(status), _) => Box::pin(future::ready(callers_fault(status.into_http()))),
+            (None, Some(interceptor)) => interceptor.serve(&self.live, request),
+            (None, None) => self.live.service.serve(request),
         }));
         let (turn, interruption) = Default::default();
         Handler { call: self, serving, guard: Some(guard), turn, interruption }
@@ -86,7 +97,7 @@ impl Call {
     ) -> Response<Body> {
         let incarnation = self.incarnation();
         // What a stream does from now on is not noted. Otherwise subscriptions would be in progress at every death.
-        guard.progress.answered(answered.as_ref().ok().map(Response::headers), self.live.forwards());
+        guard.progress.answered(answered.as_ref().ok(), self.live.forwards());
         if let Some(attempt) = self.attempt() {
             let is_error = |head: &HeaderMap| head.len() > 1 && head.contains_key(headers::GRPC_STATUS);
             attempt.answered(answered.as_ref().is_ok_and(|response| !is_error(response.headers())));
@@ -100,33 +111,13 @@ impl Call {
                 incarnation.sign(response.headers_mut());
                 response
             }
-            Ok(response) => {
-                let (mut head, body) = response.into_parts();
-                // Most replies have a `content-type` and nothing to check.
-                if head.headers.len() > 1 {
-                    if head.headers.contains_key(headers::GRPC_STATUS) {
-                        if head.extensions.remove::<CallersFault>().is_some() {
-                            self.timing.discard();
-                        }
-                        self.scope().run(|| self.check_end(&mut head.headers));
-                        self.add_fate_and_load(&mut head.headers);
-                    }
-                    // A handler may forward headers that it got from another node. This one was about that
-                    // other call.
-                    if !self.live.forwards() {
-                        head.headers.remove(headers::REFUSED);
-                        head.headers.remove(headers::LOST);
-                    }
-                }
-                incarnation.sign(&mut head.headers);
-                self.note_reply(&mut head.headers);
-                let body = CallBody::new(body, guard, self.clone());
-                let body = if self.is_tied || self.live.isolated {
-                    isolated::relay(body.prefetch(), self.clone())
+            Ok(mut response) => {
+                self.check_head(&mut response);
+                if HttpReply::of(&response).is_some() {
+                    self.respond_with_http(response, guard)
                 } else {
-                    Body::new(body)
-                };
-                Response::from_parts(head, body)
+                    self.respond_with_grpc(response, guard)
+                }
             }
             Err(error) => {
                 // Its record is closed with the guard.
@@ -135,6 +126,64 @@ impl Call {
                 self.fail(error)
             }
         }
+    }
+
+    /// If the head of a response ends the call, makes that well-formed, and counts the call.
+    fn check_head(&self, response: &mut Response<Body>) {
+        // Most replies have a `content-type` at most, and nothing to check.
+        if response.headers().len() <= 1 {
+            return;
+        }
+        if response.headers().contains_key(headers::GRPC_STATUS) {
+            if response.extensions_mut().remove::<CallersFault>().is_some() {
+                self.timing.discard();
+            }
+            self.scope().run(|| self.check_end(response.headers_mut()));
+            self.add_fate_and_load(response.headers_mut());
+        }
+        // A handler may forward headers that it got from another node. These were about that other call.
+        if !self.live.forwards() {
+            response.headers_mut().remove(headers::REFUSED);
+            response.headers_mut().remove(headers::LOST);
+        }
+    }
+
+    fn respond_with_grpc(self: &Arc<Self>, mut response: Response<Body>, guard: CallGuard) -> Response<Body> {
+        self.note_reply(None);
+        self.sign(response.headers_mut());
+        response.map(|body| {
+            let body = CallBody::new(body, Content::Messages, guard, self.clone());
+            if self.is_tied() || self.live.isolated {
+                isolated::relay(body.prefetch(), self.clone())
+            } else {
+                Body::new(body)
+            }
+        })
+    }
+
+    fn respond_with_http(self: &Arc<Self>, mut response: Response<Body>, guard: CallGuard) -> Response<Body> {
+        // A failure has been counted already.
+        self.count(Some(Outcome::Answered), None);
+        let mut content = Content::Http;
+        if let Some(head) = response.extensions_mut().get_mut::<HttpReply>() {
+            self.note_reply(Some(head.status));
+            head.report = self.is_local.then(|| self.report());
+            if head.is_subscription {
+                content = Content::Subscription;
+            }
+        }
+        if !self.is_local {
+            self.sign(response.headers_mut());
+            self.add_fate_and_load(response.headers_mut());
+        }
+
+        let Some(length) = response.body().size_hint().exact() else {
+            return response.map(|body| Body::new(CallBody::new(body, content, guard, self.clone())));
+        };
+        if let Some(tenant) = self.tenant() {
+            tenant.passed(length as usize);
+        }
+        response
     }
 }
 

@@ -5,11 +5,13 @@
 
 pub(crate) mod access;
 pub(crate) mod admission;
+pub(crate) mod arrival;
 pub(crate) mod audience;
 pub(crate) mod body;
 pub(crate) mod call;
 pub(crate) mod dedupe;
 pub(crate) mod early_headers;
+mod envelope;
 pub(crate) mod handler;
 pub(crate) mod isolated;
 pub(crate) mod outcome;
@@ -17,7 +19,7 @@ pub(crate) mod routes;
 pub(crate) mod shadowed;
 
 pub use self::audience::*;
-pub(crate) use self::{body::*, call::*, routes::*};
+pub(crate) use self::{arrival::Arrived, body::*, call::*, routes::*};
 
 use std::{
     convert::Infallible,
@@ -34,35 +36,27 @@ use futures_util::{
     future::{BoxFuture, Map, ready},
 };
 use http::{Request, Response};
-use tokio::time::Instant;
 use tonic::body::Body;
 use tower::{Service, util::BoxCloneSyncService};
-use uuid::Uuid;
 use wardkeep_proto::{
-    Error,
-    affinity::Affinity,
-    call_span,
-    context::{self, RequestContext},
+    attempt::{LocalAttempt, LocalNode},
     headers,
-    protocol::http::{
-        envelope::{Content, Part, Reader, read_fields},
-        is_http,
-    },
-    trace, v1,
+    protocol::http::{is_http, message::HttpRequest},
+    v1,
 };
 use wardkeep_server::{
     boxed_service::BoxedService,
+    peer::Peer,
     redact::hide_details,
     well_formed::{self, Place, service_of},
 };
 
 use crate::{
-    attempts::{Arrival, AttemptRegistry, Origin},
+    attempts::AttemptRegistry,
     error::NodeError,
-    overload::{ConfiguredLimits, Entry, Priority, TenantTable},
-    request::{admission::Rejection, dedupe::Detached, shadowed::Shadowed},
-    results::Caller,
-    ward::{CallParts, Live, ReplyCache, Route},
+    overload::{ConfiguredLimits, Entry, TenantTable},
+    request::{admission::Rejection, arrival::Registered, dedupe::Detached, shadowed::Shadowed},
+    ward::{Live, ReplyCache, Route},
 };
 
 /// The service behind a node's listener. Cheap to clone.
@@ -142,6 +136,30 @@ impl Service<Request<Body>> for Router {
     }
 }
 
+impl LocalNode for Router {
+    /// Most calls of an entrance are a stranger's, to a ward that is open to all. They begin at step 3.
+    fn serve(
+        &self,
+        mut request: Request<Body>,
+        attempt: Option<LocalAttempt<'_>>,
+    ) -> BoxFuture<'static, Response<Body>> {
+        let routing = &*self.0;
+        if let Some(attempt) = attempt {
+            if routing.audience == Audience::Trusted
+                && routing.layered.is_none()
+                && let Some(entrance) = attempt.entrance
+                && let Some(RouteTarget::Ward(route)) = routing.routes.load().get(service_of(&request))
+                && access::is_open_to_all(&request, entrance, route, &routing.limits)
+            {
+                return routing.call_ward(route, Arrived::local(&request, attempt), request);
+            }
+            attempt.write(request.headers_mut());
+        }
+        request.extensions_mut().insert(Peer::User(nix::unistd::geteuid().as_raw()));
+        Box::pin(self.clone().call(request).map(|Ok(reply)| reply))
+    }
+}
+
 impl Routing {
     /// 2. Passes the call to its target: a ward, or a service of the node itself (health, reflection,
     ///    withdrawals).
@@ -158,7 +176,7 @@ impl Routing {
             }
             Some(RouteTarget::Ward(route)) => match &self.layered {
                 Some(layered) => well_formed::serve(self.place.clone(), &**layered, request),
-                None => self.call_ward(route, request),
+                None => self.call_ward(route, Arrived::read(&request), request),
             },
             None => Box::pin(ready(self.place.no_such_service(&request))),
         }
@@ -166,47 +184,37 @@ impl Routing {
 
     /// 3. Refuses the call if the node is draining or the ward is not running, and a hedge if the ward has no room.
     ///    Clients then try another node.
-    fn call_ward(&self, route: &Route, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
+    fn call_ward(
+        &self,
+        route: &Route,
+        arrived: Arrived,
+        request: Request<Body>,
+    ) -> BoxFuture<'static, Response<Body>> {
         // A call that only asks for the reply of an earlier one begins no work.
         let is_join = || Detached::of(request.headers()) == Some(Detached::Join);
         let is_shadowed = || request.extensions().get::<Shadowed>().is_some();
         let refusal = if self.draining.load(Relaxed) && !is_join() && !is_shadowed() {
             NodeError::Draining(self.place.served_by.node.to_string())
         } else if let Some(live) = route.current.load_full() {
-            if let Some(refusal) = admission::refuse_hedge(&live, request.headers()) {
+            if let Some(refusal) = admission::refuse_hedge(&live, &arrived) {
                 return Box::pin(ready(refusal));
             }
             let tenants = self.limits.tenants();
-            if let Some(tenants) = &*tenants
-                && is_http(request.uri().path())
-            {
-                return Box::pin(serve_for_http_tenant(live, self.calls.clone(), tenants.clone(), request));
+            if HttpRequest::of(&request).is_none() && is_http(request.uri().path()) {
+                return Box::pin(envelope::serve(
+                    live,
+                    self.calls.clone(),
+                    tenants.clone(),
+                    arrived,
+                    request,
+                ));
             }
-            return serve(live, &self.calls, tenants.as_deref(), request);
+            return serve(live, &self.calls, tenants.as_deref(), arrived, request);
         } else {
             NodeError::WardNotRunning { ward: route.ward.to_string(), state: "not running" }
         };
         Box::pin(ready(self.place.refuse(refusal, &route.ward, &request)))
     }
-}
-
-/// The header that names the tenant of an HTTP request is inside its envelope.
-async fn serve_for_http_tenant(
-    live: Arc<Live>,
-    calls: Arc<AttemptRegistry>,
-    tenants: Arc<TenantTable>,
-    request: Request<Body>,
-) -> Response<Body> {
-    let (mut head, body) = request.into_parts();
-    let mut reader = Reader::new(body);
-    let first = match reader.next().await {
-        Ok(first) => first,
-        Err(status) => return well_formed::refuse(Error::from_status(&status)),
-    };
-    let tenant = read_fields(&first.headers).ok().and_then(|mut inner| inner.remove(&tenants.header));
-    head.headers.extend(tenant.map(|tenant| (tenants.header.clone(), tenant)));
-    let body = first.followed_by(Content::new(&Part::default(), Some(reader)), |status| status);
-    serve(live, &calls, Some(&tenants), Request::from_parts(head, body)).await
 }
 
 /// Runs a call in a running incarnation: steps 4 to 7.
@@ -217,10 +225,22 @@ pub(crate) fn serve(
     live: Arc<Live>,
     calls: &Arc<AttemptRegistry>,
     tenants: Option<&TenantTable>,
+    arrived: Arrived,
+    request: Request<Body>,
+) -> BoxFuture<'static, Response<Body>> {
+    // 4. From here on a stop of the ward waits for the call, and clients can withdraw it.
+    let registered = arrived.register(live, calls, &request);
+    admit_and_run(registered, calls, tenants, request)
+}
+
+/// Steps 5 to 7.
+fn admit_and_run(
+    Registered { call, registration, id }: Registered,
+    calls: &Arc<AttemptRegistry>,
+    tenants: Option<&TenantTable>,
     mut request: Request<Body>,
 ) -> BoxFuture<'static, Response<Body>> {
-    let now = Instant::now();
-    let (call, registration, id) = register(live, calls, &request, now);
+    let now = call.timing.arrived;
     let detached = Detached::of(request.headers());
     let is_join = detached == Some(Detached::Join);
     if is_join && id.is_none() {
@@ -234,7 +254,10 @@ pub(crate) fn serve(
             request.headers_mut().remove(headers::CALLER);
             request.headers_mut().extend(name.map(|name| (headers::CALLER, name)));
         }
-        match tenants.enter(request.headers(), now) {
+        let of_http = HttpRequest::of(&request).map(|it| &it.headers);
+        let named_in =
+            of_http.filter(|it| tenants.header != headers::CALLER && it.contains_key(&tenants.header));
+        match tenants.enter(named_in.unwrap_or(request.headers()), now) {
             Ok(entered) => _ = call.tenant.set(Arc::new(entered)),
             Err(over) => return Box::pin(ready(call.reject(Rejection::OverLimit(over)))),
         }
@@ -278,7 +301,7 @@ fn run(
         //    stopped.
         //    `handler` makes its errors well-formed. `body` applies the same limits to the reply, up to its last
         //    byte.
-        if call.is_tied {
+        if call.is_tied() {
             // The caller sent the request to several nodes, and needs to know as soon as one of them begins. The
             // handler makes progress, and ends at its deadline, even if the caller does not read.
             let answer = isolated::serve(call.clone(), permit, registration, request);
@@ -290,56 +313,6 @@ fn run(
             call.handle(permit, registration, request).await
         }
     }
-}
-
-/// 4. Reads the headers, opens the tracing span and registers the call: from here on a stop of the ward waits
-///    for it, and clients can withdraw it. Returns the call's ID, which all its attempts share.
-fn register(
-    live: Arc<Live>,
-    calls: &Arc<AttemptRegistry>,
-    request: &Request<Body>,
-    now: Instant,
-) -> (Arc<Call>, Registration, Option<Uuid>) {
-    let incarnation = &live.incarnation;
-    let headers = request.headers();
-    let mut context = RequestContext::from_headers(request.uri().path(), headers, now);
-    let id = context::call_id(headers, &context);
-    let is_tied =
-        context.identified && headers::find_header(headers, &headers::TIED).is_some_and(|value| value == "1");
-    let priority = Priority::of(headers, context.attempt).unwrap_or_else(|| live.priority(&context.method));
-    context.enter(incarnation.place().served_by.clone(), now);
-    let span = call_span!(context.traceparent.is_some(), "ward.call", otel.name = %context.method, otel.kind = "server",
-        rpc.system = "grpc", ward = %incarnation.ward, incarnation = incarnation.number,
-        request = %context.request_id, attempt = context.attempt);
-    trace::follow(&span, headers);
-
-    let mut is_recorded = false;
-    let ticket = id.and_then(|id| {
-        let arrival = Arrival {
-            origin: Origin::of(headers),
-            method: context.method.clone(),
-            ward: incarnation.ward.clone(),
-            is_program: live.forwards(),
-            request_id: context.request_id,
-            trace_id: context.trace_id().map(Box::from),
-        };
-        is_recorded = arrival.origin == Origin::Proxy;
-        calls.enter((id, context.attempt), arrival, now)
-    });
-    let attempt = ticket.as_ref().map(|ticket| ticket.attempt.clone());
-    let registration = Registration { _token: incarnation.work().token(), ticket };
-    let caller = if is_http(&context.method) {
-        Affinity::read(headers).and_then(Affinity::session).map(Caller::Session)
-    } else if context.identified {
-        None
-    } else {
-        request.extensions().get().copied().map(Caller::Peer)
-    };
-    let timing = outcome::Timing::new(now, caller);
-    let parts = CallParts::new(Arc::new(context), access::identity(request).cloned(), None, attempt);
-    let (tenant, answered) = Default::default();
-    let call = Arc::new(Call { live, parts, span, is_tied, is_recorded, priority, tenant, answered, timing });
-    (call, registration, id)
 }
 
 impl Routing {

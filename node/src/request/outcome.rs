@@ -5,16 +5,18 @@ use std::{
     time::Duration,
 };
 
-use http::HeaderMap;
+use http::{HeaderMap, StatusCode};
 use tokio::time::Instant;
 use wardkeep_proto::{
     Error,
     error::Code,
     headers::{RUNS, WOULD_LIMIT},
-    protocol::http::status_in,
+    protocol::http::message::NodeReport,
+    requests::Run,
 };
 
 use crate::{
+    attempts::Attempt,
     outgoing::CopyCalls,
     request::Call,
     results::{Caller, Outcome},
@@ -22,7 +24,7 @@ use crate::{
 
 /// How far a call has come.
 pub(crate) struct Timing {
-    arrived: Instant,
+    pub(super) arrived: Instant,
     /// Nanoseconds from then until its handler began, and until it answered. 0: it has not.
     began: AtomicU64,
     answered: AtomicU64,
@@ -97,19 +99,38 @@ impl Call {
         self.parts.copy.lock().as_deref().map(look)
     }
 
-    /// Notes that the reply begins with this head. For a proxy, adds the header `wardkeep-runs`.
-    pub(crate) fn note_reply(&self, head: &mut HeaderMap) {
+    /// Notes that the reply begins. It has this `status` if it is a program's HTTP reply.
+    pub(super) fn note_reply(&self, status: Option<StatusCode>) {
         let Some(attempt) = self.attempt() else { return };
-        if self.is_recorded {
-            head.insert(RUNS, attempt.runs_header(self.timing.arrived, self.live.forwards()));
-        }
         let mut notes = attempt.notes.lock();
-        if self.is_recorded && notes.would_have.limited {
+        notes.took = Some(Duration::from_nanos(self.timing.answered.load(Relaxed)));
+        notes.reply.http = status.map(u16::from);
+        notes.reply.code.get_or_insert(Code::Ok);
+    }
+
+    /// The attempt, if a proxy keeps a record of it.
+    fn recorded_attempt(&self) -> Option<&Attempt> {
+        self.attempt().filter(|_| self.parts.options.is_recorded)
+    }
+
+    /// Says in the head of a reply who has answered. A proxy also hears which copies have had the call.
+    pub(super) fn sign(&self, head: &mut HeaderMap) {
+        self.incarnation().sign(head);
+        let Some(attempt) = self.recorded_attempt() else { return };
+        head.insert(RUNS, Run::write(&attempt.runs(self.timing.arrived, self.live.forwards())));
+        if attempt.notes.lock().would_have.limited {
             head.insert(WOULD_LIMIT, 1.into());
         }
-        notes.took = Some(Duration::from_nanos(self.timing.answered.load(Relaxed)));
-        notes.reply.http = status_in(head).map(u16::from);
-        notes.reply.code.get_or_insert(Code::Ok);
+    }
+
+    /// The same for a proxy in this process.
+    pub(super) fn report(&self) -> NodeReport {
+        let attempt = self.recorded_attempt();
+        NodeReport {
+            load: self.load_percent().min(100) as f64 / 100.0,
+            runs: attempt.map(|attempt| attempt.runs(self.timing.arrived, self.live.forwards())),
+            would_be_limited: attempt.is_some_and(|attempt| attempt.notes.lock().would_have.limited),
+        }
     }
 
     /// Adds the error to the record of the attempt.

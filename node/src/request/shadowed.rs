@@ -5,7 +5,7 @@ use tonic::body::Body;
 use wardkeep_proto::{
     headers::{SHADOW, find_header},
     identity::Role,
-    protocol::http::{is_http, is_marked_safe},
+    protocol::http::{envelope::is_marked_safe, is_http},
     tls::Caller,
     v1,
 };

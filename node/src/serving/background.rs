@@ -13,6 +13,7 @@ use wardkeep_proto::v1::ExitKind;
 
 use super::{
     copies::{Place, Worker},
+    health::Event,
     run::{Launched, Orders, Run},
     upstream::{Address, Fault},
 };
@@ -57,7 +58,9 @@ impl Run {
         let nowhere = self.upstream(Address::Unix(PathBuf::new()));
         let worker =
             Worker::new(own.copy(), Place::Group(begun.group()), nowhere, origin, own.calls().clone());
-        worker.state().offer = begun.is_ready().then(Arc::default);
+        if begun.is_ready() {
+            worker.state().set_ready(Arc::default());
+        }
         let copy = BackgroundCopy { run: self, own, worker: worker.clone(), changed };
         (worker, copy.run(begun, orders).boxed())
     }
@@ -104,7 +107,7 @@ impl BackgroundCopy {
         let mut limit = self.run.spec.start_timeout;
         let mut waited = Duration::ZERO;
         self.note_not_ready();
-        while self.worker.state().offer.is_none() && !self.own.is_copy_ready() {
+        while !self.worker.state().health.has_been_ready() && !self.own.is_copy_ready() {
             self.step().await;
             waited += STEP;
             if let Some(more) = self.own.take_start_extension() {
@@ -142,13 +145,13 @@ impl BackgroundCopy {
 
     fn note_not_ready(&self) {
         let why = if self.run.program.notify { "has not sent READY=1" } else { "has not passed its probe" };
-        self.worker.state().unhealthy = Some((Fault::NotReady(why.to_owned()), Instant::now()));
+        self.worker.note(Event::CheckFailed(Fault::NotReady(why.to_owned())));
     }
 
     fn note_ready(&self) {
         let mut state = self.worker.state();
-        state.offer.get_or_insert_default();
-        state.unhealthy = None;
+        let offer = state.offer.clone().unwrap_or_default();
+        state.set_ready(offer);
         self.changed.notify_one();
     }
 }

@@ -13,7 +13,9 @@ use wardkeep_server::upgrade::first_process::has_predecessor;
 
 use super::{
     copies::Worker,
-    frozen, offer,
+    frozen,
+    health::{Event, Failure},
+    offer,
     run::{Leave, Orders, Run},
     size,
     upstream::{Address, Fault, Upstream},
@@ -67,7 +69,7 @@ impl Checks {
         let mut starvation = None;
         loop {
             sleep(step).await;
-            let Some((fault, since)) = self.worker.state().unhealthy.clone() else {
+            let Some(Failure { fault, since }) = self.worker.state().health.failed_checks().cloned() else {
                 starvation = None;
                 lasted = Duration::ZERO;
                 continue;
@@ -81,14 +83,14 @@ impl Checks {
 
             let mut state = self.worker.state();
             lasted = since.elapsed().min(lasted + step);
-            let is_unreachable = state.offer.is_some()
+            let is_unreachable = state.health.has_been_ready()
                 && !state.may_be_finishing()
                 && matches!(fault, Fault::NotListening(_) | Fault::NotHttp2 | Fault::ClosesConnections);
             if is_unreachable && self.run.observes() && lasted >= UNREACHABLE_FOR {
                 state.would_be_replaced.get_or_insert_with(|| fault.to_string());
             }
 
-            let limit = if state.offer.is_none() {
+            let limit = if !state.health.has_been_ready() {
                 self.run.spec.start_timeout
             } else if is_unreachable && !self.run.observes() {
                 Some(UNREACHABLE_FOR)
@@ -96,7 +98,8 @@ impl Checks {
                 self.run.spec.pulse_timeout
             };
             // A check needs a free handler, and a program may say that it is not serving while a dependency is away.
-            let may_wait = state.offer.is_some() && matches!(fault, Fault::Silent | Fault::NotReady(_));
+            let may_wait =
+                state.health.has_been_ready() && matches!(fault, Fault::Silent | Fault::NotReady(_));
             if may_wait
                 && limit.is_some_and(|limit| lasted >= limit / 2 && self.worker.outgoing.excuse(limit))
             {
@@ -131,18 +134,14 @@ impl Checks {
         let (started, probe) = (Instant::now(), self.run.program.probe.as_ref());
         let (interval, patience) =
             probe.map_or((CHECK_INTERVAL, CHECK_INTERVAL), |it| (it.interval, it.timeout));
-        let unhealthy = |fault| {
-            let mut state = self.worker.state();
-            let since = state.unhealthy.take().map_or_else(Instant::now, |(_, since)| since);
-            state.unhealthy = Some((fault, since));
-        };
+        let unhealthy = |fault| self.worker.note(Event::CheckFailed(fault));
         let mut calls_before = 0;
         loop {
             // A new connection, as the next call may need one. It runs on the control loop's runtime: that of the
             // calls may be stuck.
             let upstream = Upstream::new(self.worker.upstream.address.clone());
             let known = self.worker.state().offer.clone();
-            let gate = self.worker.state().gate.clone().filter(|_| known.is_none());
+            let gate = self.worker.state().health.gate().cloned();
             let is_gated = gate.is_some();
             let mut asked = match &self.worker.upstream.http {
                 _ if is_gated || self.run.program.protocol == Protocol::None => {
@@ -173,8 +172,7 @@ impl Checks {
                     if known.as_ref().is_none_or(|known| !Arc::ptr_eq(known, &offer)) {
                         self.changed.notify_one();
                     }
-                    let mut state = self.worker.state();
-                    (state.offer, state.unhealthy) = (Some(offer), None);
+                    self.worker.state().set_ready(offer);
                 }
                 Err(fault @ Fault::NotListening(_))
                     if known.is_none() && started.elapsed() > WRONG_PORT_AFTER =>
@@ -187,7 +185,7 @@ impl Checks {
             let (is_ready, is_idle) = {
                 let state = self.worker.state();
                 let had_calls = std::mem::replace(&mut calls_before, state.total_calls) != state.total_calls;
-                (state.offer.is_some(), !had_calls && state.unhealthy.is_none())
+                (state.health.has_been_ready(), !had_calls && state.health.is_ready())
             };
             sleep(if is_gated {
                 // That has asked nobody, and callers may be waiting.
@@ -255,7 +253,7 @@ impl Checks {
         }
         let state = self.worker.state();
         // A stream may never end. But a silent copy may be in the middle of its work for one.
-        let for_streams = if state.is_given_up { patience } else { grace };
+        let for_streams = if state.health.is_given_up() { patience } else { grace };
         state.calls.values().all(|call| since.elapsed() >= if call.streams { for_streams } else { patience })
     }
 }

@@ -14,6 +14,7 @@ use super::{
     activity,
     checks::{CHECK_INTERVAL, Checks},
     copies::{Activity, Place, Worker},
+    health::{self, Event},
     offer,
     run::{Orders, Run},
     upstream::{Address, Fault, Known},
@@ -116,8 +117,8 @@ impl Observer {
             let mut service = self.engine.service();
             loop {
                 let now = same_run(&service.borrow_and_update(), container).cloned();
-                self.checks.worker.state().gate =
-                    now.and_then(|it| gate(&it, self.checks.run.program.protocol, true));
+                let gate = now.and_then(|it| gate(&it, self.checks.run.program.protocol, true));
+                self.checks.worker.note(Event::Gated(gate));
                 if service.changed().await.is_err() {
                     return pending::<Infallible>().await;
                 }
@@ -193,19 +194,18 @@ impl Observer {
             until_stopping_is(true).await;
             worker.upstream.http.iter().for_each(|http| http.close_idle());
             sleep(SIGNAL_TAKES).await;
-            let answers = worker.upstream.handshake().await.is_ok();
-            worker.state().serves_after_signal = answers;
-            changed.notify_one();
-
+            if worker.upstream.handshake().await.is_ok() {
+                worker.note(Event::EngineSaid(health::Engine::AnswersAfterSignal));
+                changed.notify_one();
+            }
             until_stopping_is(false).await;
-            worker.state().serves_after_signal = false;
         }
     }
 
     /// Notes whether its checks call for a restart.
     async fn judge(&self) -> Infallible {
         let until_unhealthy_is = async |wanted: bool| {
-            while self.checks.worker.state().unhealthy.is_some() != wanted {
+            while self.checks.worker.state().health.failed_checks().is_some() != wanted {
                 sleep(CHECK_INTERVAL).await;
             }
         };
@@ -216,15 +216,15 @@ impl Observer {
                     what = self.checks.exceeds_limit() => format!("has to be restarted {what}"),
                     what = self.checks.is_frozen() => what,
                 };
-                self.checks.worker.state().broken = Some(what);
-                pending::<()>().await;
+                self.checks.worker.note(Event::Broken(what));
+                while self.checks.worker.state().health.restart_reason().is_some() {
+                    sleep(CHECK_INTERVAL).await;
+                }
             };
             tokio::select! {
                 () = broken => {}
                 () = until_unhealthy_is(false) => {}
             }
-            let mut state = self.checks.worker.state();
-            (state.broken, state.is_frozen) = (None, false);
         }
     }
 
@@ -233,7 +233,7 @@ impl Observer {
         let has_trial =
             |service: &Arc<Service>| service.containers.iter().any(|it| it.role == Role::Candidate);
         let mut is_first = true;
-        while worker.state().offer.is_none() {
+        while !worker.state().health.has_been_ready() {
             sleep(CHECK_INTERVAL).await;
         }
         loop {

@@ -12,14 +12,13 @@ use std::{
     collections::{BTreeMap, HashMap, VecDeque},
     fmt,
     sync::{
-        Arc, MutexGuard, OnceLock, Weak,
+        Arc, MutexGuard, Weak,
         atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
     },
     time::Duration,
 };
 
 use chrono::{DateTime, Utc};
-use http::HeaderValue;
 use tokio::{
     sync::{Notify, watch},
     time::{Instant, timeout},
@@ -38,6 +37,7 @@ use wardkeep_steward::Siblings;
 pub(super) use self::{lease::Lease, turns::Choice};
 use super::{
     avoidance::{Avoidance, Tests},
+    health::{Event, Health},
     offer::Offer,
     pages::Pages,
     upstream::{Fault, Known, Upstream},
@@ -52,10 +52,6 @@ use crate::{
     results::Window,
     ward::{CallProgress, Heartbeat},
 };
-
-/// After a fault, a copy gets calls only if there is no other. One that fails at once would otherwise always be the
-/// least busy.
-const AVOIDED_FOR: Duration = Duration::from_secs(2);
 
 /// How long a call waits while no copy is ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -91,7 +87,6 @@ pub(super) struct Worker {
     pub(super) stopped: Notify,
     /// Of its sessions.
     line: turns::Line,
-    id_header: OnceLock<HeaderValue>,
     state: Mutex<State>,
 }
 
@@ -99,10 +94,7 @@ pub(super) struct Worker {
 pub(super) struct State {
     /// Set once it has been ready.
     pub(super) offer: Option<Arc<Offer>>,
-    /// Why its checks fail, and since when.
-    pub(super) unhealthy: Option<(Fault, Instant)>,
-    /// The last fault in a call.
-    pub(super) fault: Option<(Fault, Instant)>,
+    pub(super) health: Health,
     /// The requests that it has lost lately.
     pub(super) lost: Vec<v1::RequestId>,
     pub(super) calls: HashMap<u64, CallInProgress>,
@@ -122,22 +114,7 @@ pub(super) struct State {
     pub(super) abandoned_at: Option<Duration>,
     /// See [`Occupancy::finished_at`]. It may be in the future.
     pub(super) finished_at: Option<Instant>,
-    pub(super) is_frozen: bool,
     pub(super) activity: Activity,
-    /// It has looked frozen for long enough to be replaced, and is left running for its calls.
-    pub(super) is_given_up: bool,
-    /// Why its container is not ready, whatever a check would say.
-    pub(super) gate: Option<Fault>,
-    /// Why its container gets calls only if no other can take them.
-    pub(super) doubt: Option<Fault>,
-    /// Somebody stops its container, or that has ended.
-    pub(super) is_stopping: bool,
-    /// Its container has answered a new connection since its stop signal, and has not failed since.
-    pub(super) serves_after_signal: bool,
-    /// Calls had better wait for another container.
-    pub(super) takes_no_calls: bool,
-    /// Why its checks call for a restart of its container.
-    pub(super) broken: Option<String>,
     /// The first reason for which it would have been replaced without `--observe`. The text follows its name.
     pub(super) would_be_replaced: Option<String>,
     /// Its release is rejected, or on trial.
@@ -166,6 +143,8 @@ pub(super) struct CopySize {
 }
 
 pub(super) struct CallInProgress {
+    /// Its path.
+    pub(super) method: Arc<str>,
     pub(super) progress: Arc<CallProgress>,
     /// By [`Copies::now`].
     pub(super) sent: Duration,
@@ -198,7 +177,13 @@ impl State {
     }
 
     pub(super) fn has_just_failed(&self) -> bool {
-        self.fault.as_ref().is_some_and(|(_, at)| at.elapsed() < AVOIDED_FOR)
+        self.health.has_just_failed(Instant::now())
+    }
+
+    /// It has passed a check, and said what it serves.
+    pub(super) fn set_ready(&mut self, offer: Arc<Offer>) {
+        self.offer = Some(offer);
+        self.health.apply(Event::CheckPassed, Instant::now());
     }
 }
 
@@ -219,7 +204,6 @@ impl Worker {
             release: 0.into(),
             stopped: Notify::new(),
             line: Arc::default(),
-            id_header: OnceLock::new(),
             state: Mutex::default(),
         })
     }
@@ -236,10 +220,6 @@ impl Worker {
     /// What sessions know it by. A container outlives its node, so the number would not do.
     pub(super) fn id(&self) -> u32 {
         self.container().map_or(self.number as u32, |container| affinity::id(&container.id))
-    }
-
-    pub(super) fn id_header(&self) -> HeaderValue {
-        self.id_header.get_or_init(|| self.id().into()).clone()
     }
 
     /// Its number, and the name of its container.
@@ -272,6 +252,10 @@ impl Worker {
         self.state.lock()
     }
 
+    pub(super) fn note(&self, event: Event) {
+        self.state().health.apply(event, Instant::now());
+    }
+
     /// See [`State::would_be_replaced`].
     pub(super) fn note_replacement(&self, why: String) {
         self.state().would_be_replaced.get_or_insert(why);
@@ -283,7 +267,7 @@ impl Worker {
         let kept = if state.has_just_failed() { MAX_LOST } else { 0 };
         state.lost.truncate(kept);
         state.lost.extend(lost);
-        state.fault = Some((fault.clone(), Instant::now()));
+        state.health.apply(Event::CallFailed(fault.clone()), Instant::now());
     }
 }
 
@@ -363,7 +347,11 @@ impl Copies {
 
     /// The time for [`Self::siblings`].
     pub(super) fn now(&self) -> Duration {
-        self.origin.elapsed()
+        self.at(Instant::now())
+    }
+
+    pub(super) fn at(&self, time: Instant) -> Duration {
+        time - self.origin
     }
 
     /// Sets who takes calls. After this, no other copy gets a new one.

@@ -16,6 +16,7 @@ use wardkeep_server::upgrade::first_process::has_predecessor;
 
 use super::{
     copies::{Place, Worker},
+    health::Event,
     upstream::Fault,
 };
 use crate::process::{ProcessStats, containers::same_run, has_stopped_process};
@@ -37,16 +38,13 @@ pub(super) async fn watch(worker: &Worker, drain: Duration, is_wanted: impl Fn()
         sleep(STEP).await;
         let is_silent = {
             let state = worker.state();
-            state.offer.is_some() && state.unhealthy.as_ref().is_some_and(|(fault, _)| is_silence(fault))
+            state.health.has_been_ready()
+                && state.health.failed_checks().is_some_and(|it| is_silence(&it.fault))
         };
         if is_silent {
             tokio::select! {
                 biased;
-                () = answers(worker) => {
-                    let mut state = worker.state();
-                    state.is_frozen = false;
-                    state.is_given_up = false;
-                }
+                () = answers(worker) => worker.note(Event::Answered),
                 limit = rests(worker, drain, &is_wanted) => return limit,
             }
         }
@@ -56,13 +54,13 @@ pub(super) async fn watch(worker: &Worker, drain: Duration, is_wanted: impl Fn()
 /// Returns when a stream has waited long enough for a copy that is given up. One that may not be repeated waits as long as behind nginx.
 pub(super) async fn until_stream_is_lost(worker: Arc<Worker>, may_repeat: bool) {
     loop {
-        while !worker.state().is_given_up {
+        while !worker.state().health.is_given_up() {
             worker.stopped.notified().await;
         }
         if !may_repeat {
             sleep(ASLEEP_FOR - FROZEN_AFTER).await;
         }
-        if worker.state().is_given_up {
+        if worker.state().health.is_given_up() {
             return;
         }
     }
@@ -130,7 +128,7 @@ async fn rests(worker: &Worker, drain: Duration, is_wanted: impl Fn() -> bool) -
         }
 
         let may_be_working = !is_stopped && (worker.state().has_work() || has_predecessor());
-        worker.state().is_frozen = lasted >= SHOWN_AFTER && !may_wait && !may_be_working;
+        worker.note(Event::LookedAt { seems_frozen: lasted >= SHOWN_AFTER && !may_wait && !may_be_working });
         let limit = if may_wait { ASLEEP_FOR } else { FROZEN_AFTER };
         if lasted < limit || !is_wanted() {
             continue;
@@ -138,7 +136,7 @@ async fn rests(worker: &Worker, drain: Duration, is_wanted: impl Fn() -> bool) -
         if !may_be_working || lasted >= limit.saturating_add(drain) {
             return limit;
         }
-        worker.state().is_given_up = true;
+        worker.note(Event::GivenUp);
         worker.stopped.notify_waiters();
     }
 }

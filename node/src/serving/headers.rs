@@ -10,7 +10,7 @@ use wardkeep_proto::{
     context::parse_timeout,
     error::{Code, read_headers},
     framing::encoding,
-    headers::{self, GRPC_DETAILS, GRPC_MESSAGE, GRPC_STATUS, GRPC_TIMEOUT, find_header},
+    headers::{self, GRPC_DETAILS, GRPC_MESSAGE, GRPC_STATUS, GRPC_TIMEOUT, find_header, remove_header},
     trace,
 };
 
@@ -22,7 +22,6 @@ const USUAL_LIMIT: usize = 8 << 10;
 /// Tells the program who calls, and removes what was meant for the node.
 pub(crate) fn prepare(sent: &mut HeaderMap, context: &WardContext) {
     for name in [
-        headers::CALLER,
         headers::CALL_ID,
         headers::DETACHED,
         headers::TIED,
@@ -32,10 +31,9 @@ pub(crate) fn prepare(sent: &mut HeaderMap, context: &WardContext) {
         headers::AFFINITY,
         headers::SESSION,
     ] {
-        sent.remove(name);
+        remove_header(sent, &name);
     }
-    let caller = context.caller().and_then(|caller| caller.to_string().parse().ok());
-    sent.extend(caller.map(|caller| (headers::CALLER, caller)));
+    name_caller(sent, context);
     trace::inject(&tracing::Span::current(), sent);
     // All callers share a connection and its table of headers. If grpcio finds a bad value in that table, it fails each
     // later call with a header of the same name. Sensitive values stay out of the table.
@@ -43,6 +41,13 @@ pub(crate) fn prepare(sent: &mut HeaderMap, context: &WardContext) {
         value.set_sensitive(
             !(name == TE && value == "trailers" || name == CONTENT_TYPE && value == "application/grpc"),
         );
+    }
+}
+
+pub(super) fn name_caller(sent: &mut HeaderMap, context: &WardContext) {
+    remove_header(sent, &headers::CALLER);
+    if let Some(caller) = context.caller().and_then(|caller| caller.to_string().parse().ok()) {
+        sent.insert(headers::CALLER, caller);
     }
 }
 

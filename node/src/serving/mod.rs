@@ -3,7 +3,7 @@
 //! * [`forward`] is that service. It takes the least busy of the [`copies`], and sends the call over an [`upstream`]
 //!   connection. [`headers`] keeps one caller's headers from harming the others. [`retries`] limits repeats.
 //! * [`pool`] starts and replaces copies, as [`plan`] says and their [`size`] allows. A copy of a [`run`] is a [`process`] or a [`container`], and has
-//!   the same [`checks`] either way. Containers belong to compose, so they have a [`container_plan`] of their own.
+//!   the same [`checks`] and the same [`health`] either way. Containers belong to compose, so they have a [`container_plan`] of their own.
 //! * A program that gets no calls can have copies, too: see [`background`].
 //! * [`offer`] asks a copy whether it is ready, and what it serves.
 //! * [`pages`] remembers requests for deploys, and [`release_command`] runs their migrations.
@@ -22,6 +22,7 @@ mod copies;
 mod forward;
 mod frozen;
 mod headers;
+mod health;
 mod offer;
 pub(crate) mod pages;
 mod plan;
@@ -36,7 +37,7 @@ mod upstream;
 
 pub(crate) use self::{
     copies::{Copies, Totals},
-    forward::{CallersFault, OneCopy},
+    forward::{CallersFault, OneCopy, callers_fault},
     headers::{prepare, status_of},
     offer::Offer,
     pool::{Candidate, Control, Inherited, Order, PoolHandle, Progress, SLOW_START, start},

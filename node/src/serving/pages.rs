@@ -5,13 +5,13 @@ use std::{
     time::Duration,
 };
 
-use http::{HeaderMap, Method, header::HOST};
+use http::{HeaderMap, Method, header::HOST, uri::PathAndQuery};
 use wardkeep_proto::{
     affinity::Affinity,
     headers::CALLER,
     load::hash,
     prefix,
-    protocol::http::{assets::top_folder, routes::fold, visit::Visit},
+    protocol::http::{assets::top_folder, message::HttpRequest, routes::fold},
 };
 
 /// A deploy asks both releases for each of them, which takes a few seconds.
@@ -21,7 +21,7 @@ const MAX_PAGES: usize = 100;
 const MAX_PAGE_BYTES: usize = 1_024;
 
 /// A busier ward looks at only so many of its requests. Its callers prove a release anyway.
-const MAX_LOOKS_PER_SECOND: u32 = 100;
+const MAX_LOOKS_PER_SECOND: usize = 100;
 
 /// A reply that takes this long may have waited for news.
 pub(crate) const LONG_POLL: Duration = Duration::from_secs(2);
@@ -41,13 +41,14 @@ const MAX_ASSET_FOLDERS: usize = 16;
 #[derive(Default)]
 pub(crate) struct Pages {
     /// Each with its [`family`]. The latest is last.
-    public: Vec<(u64, Visit)>,
+    public: Vec<(u64, HttpRequest)>,
     /// `/` at the host of the latest success.
-    pub(crate) home: Option<Visit>,
+    pub(crate) home: Option<HttpRequest>,
     /// The latest is first.
     polls: VecDeque<Poll>,
     second: u64,
-    looks: u32,
+    /// The hashes of the requests that have been looked at in that second.
+    looked_at: Vec<u64>,
     /// The hashes of the top folders from which it has served assets with a hash in their names.
     asset_folders: Vec<u64>,
 }
@@ -67,35 +68,45 @@ pub(crate) fn route_of(path: &str) -> String {
     prefix(&fold(&Method::GET, path), crate::results::MAX_NAME).to_owned()
 }
 
-/// Whether a request is that of a certain user. `affinity` and `envelope` are what the proxy has said about it.
-pub(crate) fn is_personal(visit: &Visit, affinity: Option<Affinity>, envelope: &HeaderMap) -> bool {
+/// Whether a request is that of a certain user. `affinity` and the headers of its `call` are what the proxy has said about it.
+pub(crate) fn is_personal(visit: &HttpRequest, affinity: Option<Affinity>, call: &HeaderMap) -> bool {
     let is_keyed = affinity.and_then(Affinity::session).is_some() && !visit.has_our_cookie();
-    is_keyed || visit.has_session() || envelope.contains_key(CALLER)
+    is_keyed || visit.has_session() || call.contains_key(CALLER)
 }
 
 impl Pages {
-    /// Whether the next success is worth the time to read its headers.
-    pub(super) fn takes_look(&mut self, now: Duration) -> bool {
+    /// Whether a request that has succeeded is worth the time to read its headers. Equal ones are read once a second.
+    pub(super) fn takes_look(&mut self, request: &HttpRequest, now: Duration) -> bool {
         if std::mem::replace(&mut self.second, now.as_secs()) != now.as_secs() {
-            self.looks = 0;
+            self.looked_at.clear();
         }
-        self.looks = self.looks.saturating_add(1);
-        self.looks <= MAX_LOOKS_PER_SECOND
+        if self.looked_at.len() >= MAX_LOOKS_PER_SECOND {
+            return false;
+        }
+        // A cookie or a credential is one more header.
+        let host = request.headers.get(HOST).map_or(0, |host| hash(host.as_bytes()));
+        let key = hash(request.target.as_str().as_bytes()) ^ host ^ request.headers.len() as u64;
+        // Each reply counts that may show that it is no long poll.
+        let is_due = !self.looked_at.contains(&key) || self.is_long_poll(request.path(), now);
+        if is_due {
+            self.looked_at.push(key);
+        }
+        is_due
     }
 
-    pub(super) fn succeeded(&mut self, visit: &Visit, is_personal: bool, now: Duration) {
-        let page = visit.beside(visit.path());
+    pub(super) fn succeeded(&mut self, visit: &HttpRequest, is_personal: bool, now: Duration) {
+        let Ok(path) = visit.path().parse() else { return };
+        let page = visit.beside(path);
         if page.path().len() + page.headers.values().map(|it| it.len()).sum::<usize>() > MAX_PAGE_BYTES {
             return;
         }
-        self.home = Some(page.beside("/"));
+        self.home = Some(page.beside(PathAndQuery::from_static("/")));
         if is_personal || !visit.is_public() || self.is_long_poll(visit.path(), now) {
             return;
         }
 
-        let is_same = |it: &Visit| {
-            it.first.target == page.first.target && it.headers.get(HOST) == page.headers.get(HOST)
-        };
+        let is_same =
+            |it: &HttpRequest| it.target == page.target && it.headers.get(HOST) == page.headers.get(HOST);
         self.public.retain(|(_, it)| !is_same(it));
         self.public.push((family(page.path()), page));
         if self.public.len() > MAX_PAGES {
@@ -143,6 +154,9 @@ impl Pages {
     }
 
     pub(super) fn is_long_poll(&self, path: &str, now: Duration) -> bool {
+        if self.polls.is_empty() {
+            return false;
+        }
         let path = hash(path.as_bytes());
         self.polls(now).any(|it| it.path == path)
     }
@@ -170,7 +184,7 @@ impl Pages {
     }
 
     /// The latest of each family, then the second latest of each, and so on. A deploy may not have time for all.
-    pub(crate) fn public(&self) -> impl Iterator<Item = &Visit> {
+    pub(crate) fn public(&self) -> impl Iterator<Item = &HttpRequest> {
         let mut seen = HashMap::new();
         let mut rank = |family: u64| *seen.entry(family).and_modify(|pages| *pages += 1).or_insert(0);
         let mut ranked = Vec::from_iter(self.public.iter().rev().map(|(family, page)| (rank(*family), page)));
@@ -189,12 +203,10 @@ fn family(path: &str) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use wardkeep_proto::protocol::http::envelope::Part;
-
     use super::*;
 
     fn visit(pages: &mut Pages, path: &str) {
-        pages.succeeded(&Visit::of(Part::default()).unwrap().beside(path), false, Duration::ZERO);
+        pages.succeeded(&HttpRequest::get(path.parse().unwrap(), HeaderMap::new()), false, Duration::ZERO);
     }
 
     #[test]

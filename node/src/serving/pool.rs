@@ -391,7 +391,7 @@ impl Pool {
     }
 
     fn publish_ready(&self) {
-        let takes_calls = |member: &&Member| !member.worker.state().takes_no_calls;
+        let takes_calls = |member: &&Member| member.worker.state().health.takes_calls();
         let mut ready = Vec::from_iter(self.ready().filter(takes_calls).map(|member| member.worker.clone()));
         if ready.is_empty() {
             ready.clone_from(&self.outlook.stand_ins);

@@ -20,6 +20,7 @@ use wardkeep_server::upgrade::files;
 use super::{
     checks::{Checks, POLL_INTERVAL},
     copies::{Place, Worker},
+    health::Event,
     offer,
     run::{Launched, Orders, Run},
     size,
@@ -163,7 +164,7 @@ impl Run {
         if let Some(offer) = state.offer {
             worker.upstream.http.iter().for_each(|http| http.assume_loaded());
             let mut known = worker.state();
-            known.offer = Some(Arc::new(offer::Offer::take_over(offer)));
+            known.set_ready(Arc::new(offer::Offer::take_over(offer)));
             known.total_calls = state.calls;
             known.has_answered = state.has_answered;
             known.predecessor = state.sessions_of;
@@ -223,7 +224,9 @@ impl Process {
                 }
             }
         };
-        self.checks.worker.state().unhealthy.get_or_insert((Fault::Closed, Instant::now()));
+        if self.checks.worker.state().health.failed_checks().is_none() {
+            self.checks.worker.note(Event::CheckFailed(Fault::Closed));
+        }
         // Its calls are about to notice, and to record which requests it has lost.
         for _ in 0..25 {
             if !self.checks.worker.state().calls.is_empty() {

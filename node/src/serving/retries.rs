@@ -55,12 +55,12 @@ impl Retries {
     }
 
     /// A copy has answered a call. `repeat` is what [`Self::lost`] has returned for it.
-    pub(super) fn answered(&self, now: Duration, path: &str, repeat: Option<Repeat>) {
+    pub(super) fn answered(&self, now: impl FnOnce() -> Duration, path: &str, repeat: Option<Repeat>) {
         if let Some(method) = self.methods.lock().get_mut(path) {
             if repeat.is_some() {
                 method.budget.repeat_succeeded();
             }
-            method.budget.call_succeeded(now);
+            method.budget.call_succeeded(now());
         }
     }
 
@@ -93,7 +93,7 @@ mod tests {
         };
         assert_eq!((0..1_000).filter(is_repeated).count(), 3);
         assert!(retries.lost(NOW, "/a.B/Other", 1).is_some());
-        retries.answered(NOW * 2, "/a.B/C", None);
+        retries.answered(|| NOW * 2, "/a.B/C", None);
         assert!(retries.lost(NOW * 2, "/a.B/C", 1).is_some());
     }
 }

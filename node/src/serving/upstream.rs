@@ -17,7 +17,11 @@ use http::{
     Request, Response, StatusCode, Uri,
     uri::{Authority, Scheme},
 };
-use tokio::{net::UnixStream, time::timeout};
+use tokio::{
+    net::UnixStream,
+    runtime::{self, Handle},
+    time::timeout,
+};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::body::Body;
 use wardkeep_proto::{
@@ -33,7 +37,7 @@ use wardkeep_server::upstream::{self as http_upstream, Failure};
 
 use crate::process::containers::{Container, Engine, connect_tcp};
 
-/// Most connections. Another one is opened while all streams of the others are in use.
+/// Most connections of a runtime. Another one is opened while all streams of the others are in use.
 const MAX_CONNECTIONS: usize = 64;
 
 /// A connection is replaced after so many calls. h2 would close it after some millions of cancelled ones.
@@ -165,7 +169,7 @@ impl From<Failure> for Fault {
 /// The body of a reply. It keeps its connection, and the task that sends the rest of the request.
 pub(super) type ReplyBody = ReceivedBody<(Arc<Connection>, Option<AbortOnDropHandle<()>>)>;
 
-/// See the [module](self). Connections run on the runtime that first needs them.
+/// See the [module](self). Each runtime has its own connections, so that a call wakes no other thread.
 pub(super) struct Upstream {
     pub(super) address: Address,
     /// Set if the process speaks HTTP. It then has no other connections.
@@ -247,10 +251,12 @@ impl Connections {
     fn free(&self, most: usize) -> Option<Arc<Connection>> {
         let mut open = self.open.lock();
         open.retain(|(connection, calls)| *calls < RENEW_AFTER && connection.is_open());
-        let is_full = open.len() >= MAX_CONNECTIONS;
+        let here = Handle::current().id();
+        let is_full =
+            open.iter().filter(|(connection, _)| connection.runtime == here).count() >= MAX_CONNECTIONS;
+        let own = open.iter_mut().filter(|(connection, _)| connection.runtime == here);
         // The list has one reference, and each call another.
-        let (connection, calls) =
-            open.iter_mut().min_by_key(|(connection, _)| Arc::strong_count(connection))?;
+        let (connection, calls) = own.min_by_key(|(connection, _)| Arc::strong_count(connection))?;
         *calls += 1;
         let has_stream =
             Arc::strong_count(connection) <= connection.requests.current_max_send_streams().min(most);
@@ -262,6 +268,7 @@ impl Connections {
 pub(super) struct Connection {
     requests: SendRequest<Bytes>,
     driver: AbortOnDropHandle<()>,
+    runtime: runtime::Id,
 }
 
 impl Connection {
@@ -269,7 +276,7 @@ impl Connection {
         let io = connect(address).await?;
         let fault = |error: h2::Error| if error.is_io() { Fault::ClosesConnections } else { Fault::NotHttp2 };
         let (requests, mut driver) =
-            endpoint::http2().handshake(BatchedWrites::new(io)).await.map_err(fault)?;
+            endpoint::http2_nearby().handshake(BatchedWrites::new(io)).await.map_err(fault)?;
         // The answer to a ping comes after the server's SETTINGS, which say how many streams it allows.
         if let Some(mut pings) = driver.ping_pong() {
             tokio::select! {
@@ -278,7 +285,7 @@ impl Connection {
                 Ok(_) = pings.ping(Ping::opaque()) => {}
             }
         }
-        Ok(Self { requests, driver: spawn(driver.map(drop)) })
+        Ok(Self { requests, driver: spawn(driver.map(drop)), runtime: Handle::current().id() })
     }
 
     fn is_open(&self) -> bool {
@@ -304,7 +311,7 @@ impl Connection {
 
 /// Runs a task until its handle is dropped.
 fn spawn(task: impl Future<Output = ()> + Send + 'static) -> AbortOnDropHandle<()> {
-    AbortOnDropHandle::new(tokio::runtime::Handle::current().spawn(task))
+    AbortOnDropHandle::new(Handle::current().spawn(task))
 }
 
 async fn connect(address: &Address) -> Result<Box<dyn Io>, Fault> {

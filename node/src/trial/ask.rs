@@ -1,20 +1,23 @@
 //! Sends a shadowed call to one of the releases. No caller gets the reply.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use http::{Request, header::HOST, request::Parts};
 use http_body_util::{BodyExt as _, Full};
 use tokio::{sync::oneshot, time::timeout};
 use tonic::body::Body;
-use wardkeep_proto::{context::format_timeout, headers, load::hash, protocol::http::visit::Visit};
+use wardkeep_proto::{context::format_timeout, headers, load::hash, protocol::http::message::HttpRequest};
 use wardkeep_server::boxed_service::BoxedService;
 
 use super::{
-    Tap, envelopes,
+    Tap, http_messages,
     observe::{Ending, observed},
 };
-use crate::{request, serving::OneCopy};
+use crate::{
+    request::{self, Arrived},
+    serving::OneCopy,
+};
 
 /// Calls with a longer request or reply are left out.
 pub(super) const MAX_BYTES: usize = 4 << 20;
@@ -40,7 +43,7 @@ pub(super) struct Shadowed {
     pub(super) head: Parts,
     pub(super) body: Bytes,
     /// Set for HTTP.
-    pub(super) visit: Option<Visit>,
+    pub(super) visit: Option<HttpRequest>,
     /// At a copy that serves, it might take something from its user.
     pub(super) avoids_copies: bool,
     pub(super) patience: Duration,
@@ -51,9 +54,9 @@ impl Shadowed {
         Self { head, body, visit: None, avoids_copies: false, patience: FIRST_PATIENCE }
     }
 
-    pub(super) fn of_http(head: Parts, visit: Visit) -> Self {
-        let body = envelopes::shadowed(&visit);
-        Self { visit: Some(visit), ..Self::of_grpc(head, body) }
+    pub(super) fn of_http(mut head: Parts, visit: HttpRequest) -> Self {
+        head.extensions.insert(Arc::new(http_messages::shadowed(&visit)));
+        Self { visit: Some(visit), ..Self::of_grpc(head, Bytes::new()) }
     }
 
     /// Requests that ask for the same have the same.
@@ -65,9 +68,9 @@ impl Shadowed {
     }
 }
 
-pub(super) fn key_of(visit: &Visit) -> u64 {
+pub(super) fn key_of(visit: &HttpRequest) -> u64 {
     let host = visit.headers.get(HOST).map(|it| it.as_bytes()).unwrap_or_default();
-    hash(&[host, &visit.first.target].concat())
+    hash(&[host, visit.target.as_str().as_bytes()].concat())
 }
 
 impl Tap {
@@ -97,7 +100,8 @@ impl Tap {
             (Asked::Old(turn), _) => {
                 request.extensions_mut().insert(OneCopy(turn));
                 request.headers_mut().remove(headers::ON_BEHALF_OF);
-                request::serve(self.sides.old.current.load_full()?, &self.sides.attempts, None, request)
+                let live = self.sides.old.current.load_full()?;
+                request::serve(live, &self.sides.attempts, None, Arrived::read(&request), request)
             }
         };
 

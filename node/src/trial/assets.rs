@@ -15,7 +15,7 @@ use super::{
     Tap,
     ask::{Asked, Shadowed},
     compare::Sample,
-    envelopes,
+    http_messages,
     observe::Ending,
     tally::Side,
 };
@@ -39,7 +39,7 @@ impl Tap {
     /// Counts a difference if a page has lost assets.
     pub(super) async fn check_assets(&self, sample: &Sample, old: &Ending, new: &Ending) {
         let Some(visit) = &sample.request.visit else { return };
-        let links = |reply: &Ending| reply.is_http_success().then(|| envelopes::links(reply, visit))?;
+        let links = |reply: &Ending| reply.is_http_success().then(|| http_messages::links(reply, visit))?;
         let (Some(before), Some(now)) = (links(old), links(new)) else { return };
         let Some((status, what)) = self.lost_asset(sample, &before, &now).await else { return };
 
@@ -90,7 +90,7 @@ impl Tap {
 
     /// Asks a release for an asset, unless that has been done. `None` if it may not be asked, or is too busy.
     async fn fetch(&self, side: Side, page: &Sample, target: &str) -> Option<Fetched> {
-        let mut visit = page.request.visit.as_ref()?.beside(target);
+        let mut visit = page.request.visit.as_ref()?.beside(target.parse().ok()?);
         visit.headers.insert(ACCEPT, HeaderValue::from_static("*/*"));
         let is_excepted = is_excepted(&self.sides.old.record.rules.load().once, visit.path());
         let request = Shadowed::of_http(page.request.head.clone(), visit);
@@ -107,7 +107,9 @@ impl Tap {
         }
         let fetched = match reply.http_status() {
             Some(StatusCode::TOO_MANY_REQUESTS) => return None,
-            status if envelopes::lacks_asset(&reply) => Fetched::Missing(status.map_or(0, |it| it.as_u16())),
+            status if http_messages::lacks_asset(&reply) => {
+                Fetched::Missing(status.map_or(0, |it| it.as_u16()))
+            }
             _ => Fetched::Served,
         };
         let mut state = self.state.lock();

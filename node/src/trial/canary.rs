@@ -8,12 +8,12 @@ use wardkeep_proto::{
     affinity::Affinity,
     error::Code,
     headers,
-    protocol::http::{assets::is_hashed, is_http, visit::Visit},
+    protocol::http::{assets::is_hashed, is_http, message::HttpRequest},
 };
 use wardkeep_server::boxed_service::BoxedService;
 
 use super::{
-    Reply, Tap, envelopes,
+    Reply, Tap,
     observe::{Status, Whole},
     tally::Side,
 };
@@ -29,12 +29,12 @@ impl Tap {
         })
     }
 
-    fn is_for_candidate(&self, request: &Request<Body>, visit: Option<&Visit>) -> bool {
+    fn is_for_candidate(&self, request: &Request<Body>, visit: Option<&HttpRequest>) -> bool {
         if Affinity::read(request.headers()).and_then(Affinity::home).is_some() {
             return self.is_session_of_candidate(request);
         }
         // A ward with one copy can keep state in memory without any affinity.
-        let needs_old_copy = |visit: &Visit| {
+        let needs_old_copy = |visit: &HttpRequest| {
             visit.is_long_poll() || visit.has_session() && self.state.lock().are_sessions_in_memory
         };
         if self.sides.copies == 1 && visit.is_some_and(needs_old_copy) {
@@ -65,13 +65,13 @@ impl Tap {
     }
 
     pub(super) async fn canary(self: Arc<Self>, old: BoxedService, request: Request<Body>) -> Response<Body> {
-        let (visit, request) = envelopes::open(request).await;
+        let visit = HttpRequest::of(&request).cloned();
         let is_safe = self.is_safe(&request);
         // Only one of the releases has it, so it says nothing. If the old copies lack it, they ask the candidate.
         if is_safe && visit.as_ref().is_some_and(|it| is_hashed(it.path())) {
             return old.serve(request).await;
         }
-        if !self.is_for_candidate(&request, visit.as_ref()) {
+        if !self.is_for_candidate(&request, visit.as_deref()) {
             return self.send_to(Side::Old, |it| old.serve(it), request).await;
         }
 
@@ -102,7 +102,7 @@ impl Tap {
         let request = || Request::from_parts(head.clone(), body.body());
         let (head, reply) =
             self.send_to(Side::New, |it| self.sides.new.serve(it), request()).await.into_parts();
-        let (status, reply) = match Status::of(&head.headers) {
+        let (status, reply) = match Status::of_head(&head.headers, head.extensions.get()) {
             Some(status) => (Some(status), reply),
             None => match Whole::read(reply).await {
                 Ok(whole) => (whole.trailers.as_ref().and_then(Status::of), whole.body()),

@@ -2,14 +2,18 @@
 
 use std::{fs, sync::Arc};
 
+use futures_util::future::BoxFuture;
+use http::{Request, Response};
+use tonic::{Status, body::Body, transport::Channel};
 use wardkeep_proto::{
     Error,
-    endpoint::{address, endpoint, tls_endpoint},
+    endpoint::{address, endpoint, lazy_channel, tls_endpoint},
     machine_name,
+    protocol::http::{envelope, message::HttpRequest},
     tls::{Server, Tls, connector, encrypts},
     v1,
 };
-use wardkeep_server::boxed_service::BoxedService;
+use wardkeep_server::boxed_service::{BoxedService, Serve};
 
 use crate::{
     error::NodeError,
@@ -46,8 +50,21 @@ pub(crate) fn connect(
     Ok(match tls {
         Some(tls) if encrypts(&address(uri)?).map_err(NodeError::Misconfigured)? => {
             let connector = connector(tls, Server::Node(order.candidate.clone()));
-            (Arc::new(tls_endpoint(uri)?.connect_with_connector_lazy(connector)), true)
+            (Arc::new(OtherNode(lazy_channel(&tls_endpoint(uri)?, connector))), true)
         }
-        _ => (Arc::new(endpoint(uri)?.connect_lazy()), false),
+        _ => (Arc::new(OtherNode(endpoint(uri)?.connect_lazy())), false),
     })
+}
+
+struct OtherNode(Channel);
+
+impl Serve for OtherNode {
+    fn serve(&self, mut call: Request<Body>) -> BoxFuture<'static, Response<Body>> {
+        let Some(request) = HttpRequest::of(&call).cloned() else { return self.0.serve(call) };
+        let withheld = envelope::seal_request(&mut call, &request);
+        let reply = self.0.serve(call);
+        Box::pin(async {
+            envelope::open_reply(reply.await, withheld).await.unwrap_or_else(Status::into_http)
+        })
+    }
 }

@@ -21,7 +21,7 @@ use wardkeep_server::deploys::differences::{STATUS, is_change};
 use super::{
     Tap,
     ask::{Asked, Shadowed},
-    envelopes::{self, Differences},
+    http_messages::{self, Differences},
     observe::{Ending, Status},
     replies,
     tally::{Finding, Side},
@@ -87,7 +87,7 @@ impl Sample {
     /// Whether the old release has to answer the shadowed request, too, because its real reply cannot be compared.
     fn needs_plain_reply(&self) -> bool {
         match &self.request.visit {
-            Some(visit) => envelopes::is_conditional(visit) || !self.is_readable(&self.old),
+            Some(visit) => http_messages::is_conditional(visit) || !self.is_readable(&self.old),
             None => self.old.body.as_ref().is_some_and(|body| body.first() == Some(&1)),
         }
     }
@@ -97,14 +97,14 @@ impl Sample {
     }
 
     fn is_readable(&self, reply: &Ending) -> bool {
-        self.request.visit.is_none() || !reply.is_answer() || envelopes::is_readable(reply)
+        self.request.visit.is_none() || !reply.is_answer() || http_messages::is_readable(reply)
     }
 
     /// Whether it asks for an asset that only one of the releases has. The pages of each say which they need.
     fn is_asset_of_one_release(&self, new: &Ending) -> bool {
         let lacks_it = |reply: &Ending| {
             reply.http_status() == Some(StatusCode::NOT_FOUND)
-                || reply.is_http_success() && envelopes::lacks_asset(reply)
+                || reply.is_http_success() && http_messages::lacks_asset(reply)
         };
         self.request.visit.as_ref().is_some_and(|it| is_hashed(it.path()))
             && (lacks_it(new) || lacks_it(&self.old))
@@ -207,7 +207,7 @@ impl Tap {
             visit.path() != "/" && self.sides.probe.as_ref().is_some_and(|it| it.path() == visit.path());
         // A release that mends a failure has nothing to be compared with.
         if new.is_http_success() && !is_probe && (is_compared || !sample.old.is_answer()) {
-            state.coverage.answered(sample.request.key(), envelopes::is_html(new));
+            state.coverage.answered(sample.request.key(), http_messages::is_html(new));
         }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use wardkeep_proto::{
-    protocol::http::visit::Visit,
+    protocol::http::message::HttpRequest,
     v1::{self, DifferenceExample, FieldTrial},
 };
 use wardkeep_server::deploys::differences::{Group, MAX_EXAMPLES};
@@ -37,7 +37,7 @@ impl Coverage {
         }
     }
 
-    pub(super) fn skipped(&mut self, visit: &Visit) {
+    pub(super) fn skipped(&mut self, visit: &HttpRequest) {
         if self.skipped_routes.len() < MAX_NAMED_ROUTES {
             self.skipped_routes.insert(route_of(visit.path()));
         }

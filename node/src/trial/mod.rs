@@ -5,7 +5,7 @@
 //! [`assets`] whether a page still has its scripts.
 //!
 //! [`observe`] sees how a call ends, [`tally`] counts calls, and [`coverage`] distinct requests. [`replies`] says in what two answers differ,
-//! [`envelopes`] has what is different for HTTP, [`schema`] compares descriptors, and [`usage`] memory and CPU. [`candidate`] is about a whole node on trial.
+//! [`http_messages`] has what is different for HTTP, [`schema`] compares descriptors, and [`usage`] memory and CPU. [`candidate`] is about a whole node on trial.
 
 mod ask;
 mod assets;
@@ -13,7 +13,7 @@ mod canary;
 pub(crate) mod candidate;
 mod compare;
 mod coverage;
-mod envelopes;
+mod http_messages;
 mod observe;
 pub(crate) mod own_requests;
 mod replies;
@@ -36,7 +36,7 @@ use tonic::body::Body;
 use wardkeep_proto::{
     descriptors::Methods,
     fields::Types,
-    protocol::http::{is_http, is_marked_safe, visit::Visit},
+    protocol::http::{is_http, message::HttpRequest},
     sync::Mutex,
     v1,
 };
@@ -217,15 +217,15 @@ impl Tap {
     /// Whether a call is known to change nothing.
     fn is_safe(&self, request: &Request<Body>) -> bool {
         let path = request.uri().path();
-        if is_http(path) {
-            return is_marked_safe(request.headers());
+        if let Some(request) = HttpRequest::of(request) {
+            return request.is_safe;
         }
         self.sides.methods.get(path).is_some_and(|it| it.no_side_effects)
             || self.sides.old.record.is_declared_safe(path)
             || self.sides.named.iter().any(|it| it == path)
     }
 
-    fn is_long_poll(&self, visit: &Visit) -> bool {
+    fn is_long_poll(&self, visit: &HttpRequest) -> bool {
         visit.is_long_poll() || self.sides.pool.has_long_polls(visit.path())
     }
 }

@@ -17,9 +17,11 @@ use wardkeep_proto::{
     error::Code,
     framing::{Framing, messages},
     headers::REFUSED,
-    protocol::http::{client_error, status_in},
+    protocol::http::{
+        client_error,
+        message::{HttpReply, whole_content},
+    },
 };
-use wardkeep_server::upstream::Subscription;
 
 use crate::{results::Outcome, serving::status_of};
 
@@ -36,8 +38,13 @@ impl Status {
 
     pub(super) fn of(end: &HeaderMap) -> Option<Self> {
         let (code, message) = status_of(end)?;
-        let of_http = status_in(end).and_then(client_error).filter(|_| code == Code::Ok);
-        Some(Self::new(of_http.unwrap_or(code), &message))
+        Some(Self::new(code, &message))
+    }
+
+    /// `None` if the trailers will say it.
+    pub(super) fn of_head(head: &HeaderMap, http: Option<&HttpReply>) -> Option<Self> {
+        let failure = Self::of(head).filter(|it| http.is_none() || it.code != Code::Ok);
+        failure.or_else(|| Some(Self::new(client_error(http?.status).unwrap_or(Code::Ok), "")))
     }
 
     fn new(code: Code, message: &str) -> Self {
@@ -56,6 +63,8 @@ pub(super) struct Ending {
     pub(super) body: Option<Vec<u8>>,
     /// Its headers and trailers, if the body was to be kept.
     pub(super) metadata: HeaderMap,
+    /// The head of an HTTP reply, if the body was to be kept.
+    pub(super) http: Option<HttpReply>,
 }
 
 impl Ending {
@@ -65,7 +74,7 @@ impl Ending {
 
     /// Set for an HTTP reply that was to be kept.
     pub(super) fn http_status(&self) -> Option<StatusCode> {
-        status_in(&self.metadata)
+        Some(self.http.as_ref()?.status)
     }
 
     pub(super) fn is_http_success(&self) -> bool {
@@ -85,6 +94,7 @@ struct Observer<F: FnOnce(Ending)> {
     keep: usize,
     body: Option<Vec<u8>>,
     metadata: HeaderMap,
+    http: Option<HttpReply>,
     /// The status and the time of an HTTP reply, which are known before its body.
     at_head: Option<(Status, Duration)>,
     report: Option<F>,
@@ -99,11 +109,18 @@ impl<F: FnOnce(Ending)> Observer<F> {
         }
     }
 
+    fn keep_data(&mut self, chunk: &[u8]) {
+        self.body.take_if(|kept| kept.len() + chunk.len() > self.keep);
+        if let Some(kept) = &mut self.body {
+            kept.extend_from_slice(chunk);
+        }
+    }
+
     fn end(&mut self, status: Option<Status>) {
         if let Some(report) = self.report.take() {
             let metadata = std::mem::take(&mut self.metadata);
             let took = self.at_head.map_or_else(|| self.begun.elapsed(), |(_, took)| took);
-            report(Ending { status, took, body: self.body.take(), metadata });
+            report(Ending { status, took, body: self.body.take(), metadata, http: self.http.take() });
         }
     }
 }
@@ -132,19 +149,26 @@ pub(super) fn observed(
         keep,
         body: Some(Vec::new()),
         metadata: HeaderMap::new(),
+        http: None,
         at_head: None,
         report: Some(report),
     };
-    Box::pin(reply.map(move |reply| {
+    Box::pin(reply.map(move |mut reply| {
         observer.keep_metadata(Some(reply.headers()));
-        let Some(status) = Status::of(reply.headers()) else {
+        let Some(status) = Status::of_head(reply.headers(), HttpReply::of(&reply)) else {
             return reply.map(|body| observed_body(body, observer));
         };
-        if reply.extensions().get::<Subscription>().is_some() {
-            observer.body = None;
-        } else if keep > 0 && status_in(reply.headers()).is_some() {
-            observer.at_head = Some((status, begun.elapsed()));
-            return reply.map(|body| observed_body(body, observer));
+        observer.http = if keep > 0 { HttpReply::of(&reply).cloned() } else { None };
+        match &observer.http {
+            Some(head) if head.is_subscription => observer.body = None,
+            Some(_) => match whole_content(reply.body_mut()) {
+                Some(content) => observer.keep_data(&content),
+                None => {
+                    observer.at_head = Some((status, begun.elapsed()));
+                    return reply.map(|body| observed_body(body, observer));
+                }
+            },
+            None => {}
         }
         // That a caller or a service is refused is an answer.
         let may_pass = matches!(status.code, Code::Unavailable | Code::ResourceExhausted);
@@ -158,9 +182,10 @@ fn observed_body(mut body: Body, mut observer: Observer<impl FnOnce(Ending) + Se
         let frame = ready!(Pin::new(&mut body).poll_frame(cx));
         match &frame {
             Some(Ok(frame)) => match frame.data_ref() {
-                Some(chunk) => {
-                    observer.body.take_if(|kept| kept.len() + chunk.len() > observer.keep);
-                    observer.body.iter_mut().for_each(|kept| kept.extend_from_slice(chunk));
+                Some(chunk) => observer.keep_data(chunk),
+                // Those of an HTTP reply are the application's.
+                None if observer.at_head.is_some() => {
+                    observer.end(observer.at_head.map(|(status, _)| status))
                 }
                 None => {
                     observer.keep_metadata(frame.trailers_ref());

@@ -4,11 +4,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use http::{HeaderMap, HeaderValue, Request, StatusCode, Uri, header, request::Parts};
+use http::{HeaderMap, HeaderValue, Request, StatusCode, Uri, header, request::Parts, uri::PathAndQuery};
 use tokio::time::{Instant, sleep};
 use wardkeep_proto::{
     headers,
-    protocol::http::{envelope::Part, is_excepted, routes::Routes, service, visit::Visit},
+    protocol::http::{envelope::read_fields, is_excepted, message::HttpRequest, routes::Routes, service},
     v1::SuppliedRequest,
 };
 
@@ -16,7 +16,7 @@ use super::{
     Mode, Tap,
     ask::{Asked, Shadowed, key_of},
     compare::{Origin, Sample},
-    envelopes,
+    http_messages,
     shadow::{is_busy, is_comparable},
 };
 
@@ -38,7 +38,7 @@ const SLOW_MARGIN: Duration = Duration::from_millis(10);
 const SLOW_REPEATS: usize = 14;
 
 struct Page {
-    visit: Visit,
+    visit: HttpRequest,
     origin: Origin,
     /// It has nothing more to show: it is a stream, or neither release has it.
     is_done: bool,
@@ -46,7 +46,7 @@ struct Page {
 
 struct Rounds {
     tap: Arc<Tap>,
-    /// That of each envelope.
+    /// That of each call.
     head: Parts,
     routes: Routes,
     pages: Vec<Page>,
@@ -66,15 +66,14 @@ pub(crate) fn begin(tap: Arc<Tap>, supplied: Vec<SuppliedRequest>) -> impl Futur
 impl Rounds {
     fn new(tap: Arc<Tap>) -> Option<Self> {
         let mut routes = Routes::new(&service(&tap.sides.old.ward))?;
-        let envelope =
-            Request::post(routes.path("").0).header(headers::SAFE, "1").header(headers::SHADOW, "1");
-        let (head, ()) = envelope.body(()).ok()?.into_parts();
+        let call = Request::post(routes.path("").0).header(headers::SHADOW, "1");
+        let (head, ()) = call.body(()).ok()?.into_parts();
         tap.state.lock().coverage.is_incomplete = true;
         Some(Self { tap, head, routes, pages: Vec::new(), calls: 0 })
     }
 
     /// `/` at the host that visitors use, or else at the one that the ward names.
-    fn home(&self) -> Visit {
+    fn home(&self) -> HttpRequest {
         let sides = &self.tap.sides;
         let rules = sides.old.record.rules.load();
         let of_ward = rules.hosts.iter().find(|it| !it.starts_with('*')).map(String::as_str);
@@ -93,37 +92,34 @@ impl Rounds {
             .lock()
             .home
             .clone()
-            .unwrap_or_else(|| Visit { first: Part::default(), headers }.beside("/"));
+            .unwrap_or_else(|| HttpRequest::get(PathAndQuery::from_static("/"), headers));
         home.headers.insert(header::ACCEPT, HeaderValue::from_static("text/html,*/*"));
         home.headers.remove("x-forwarded-host");
         home
     }
 
-    fn add(&mut self, mut visit: Visit) {
+    fn add(&mut self, mut visit: HttpRequest) {
         visit.headers.entry(header::USER_AGENT).or_insert(HeaderValue::from_static("wardkeep-deploy"));
         if !is_excepted(&self.tap.sides.old.record.rules.load().once, visit.path()) {
             self.pages.push(Page { visit, origin: Origin::NodeFirst, is_done: false });
         }
     }
 
-    fn add_if_new(&mut self, visit: Visit) {
-        let is_same = |page: &Page| {
-            page.visit.first.target == visit.first.target && key_of(&page.visit) == key_of(&visit)
-        };
+    fn add_if_new(&mut self, visit: HttpRequest) {
+        let is_same =
+            |page: &Page| page.visit.target == visit.target && key_of(&page.visit) == key_of(&visit);
         if self.pages.len() < MAX_PAGES && !self.pages.iter().any(is_same) {
             self.add(visit);
         }
     }
 
     fn add_supplied(&mut self, SuppliedRequest { method, target, headers }: SuppliedRequest) {
-        let first = Part {
-            method: method.into(),
-            target: target.into(),
-            headers: headers.into(),
-            is_last: true,
-            ..Part::default()
+        let (Ok(method), Ok(target), Ok(headers)) =
+            (method.parse(), target.parse(), read_fields(&headers.into()))
+        else {
+            return;
         };
-        let Some(mut visit) = Visit::of(first) else { return };
+        let mut visit = HttpRequest { method, ..HttpRequest::get(target, headers) };
         for (name, value) in &self.home().headers {
             visit.headers.entry(name).or_insert_with(|| value.clone());
         }
@@ -133,7 +129,7 @@ impl Rounds {
     fn add_public_pages(&mut self) {
         let home = self.home();
         let probe =
-            self.tap.sides.probe.as_ref().and_then(Uri::path_and_query).map(|it| home.beside(it.as_str()));
+            self.tap.sides.probe.as_ref().and_then(Uri::path_and_query).map(|it| home.beside(it.clone()));
         let visited = Vec::from_iter(self.tap.sides.pool.pages.lock().public().cloned());
         for visit in [home].into_iter().chain(probe).chain(visited) {
             self.add_if_new(visit);
@@ -235,9 +231,10 @@ impl Rounds {
         let is_error = new.http_status().is_some_and(|it| it.is_client_error());
         self.pages[index].is_done = !sample.old.is_answer() || is_error && new.status == sample.old.status;
         if !new.is_http_success()
-            && let Some(target) = envelopes::links(&new, &visit).and_then(|it| it.redirect)
+            && let Some(target) = http_messages::links(&new, &visit).and_then(|it| it.redirect)
+            && let Ok(path) = target.split('?').next().unwrap_or_default().parse()
         {
-            let next = visit.beside(target.split('?').next().unwrap_or_default());
+            let next = visit.beside(path);
             if next.is_public() {
                 self.add_if_new(next);
             }

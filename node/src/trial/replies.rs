@@ -17,7 +17,7 @@ use wardkeep_server::deploys::{
 };
 
 use super::{
-    envelopes::{self, Differences},
+    http_messages::{self, Differences},
     observe::Ending,
 };
 
@@ -50,7 +50,7 @@ enum Access {
 fn access(reply: &Ending) -> Access {
     match (reply.http_status().map(|it| it.as_u16()), reply.status.map(|it| it.code)) {
         (Some(401 | 403), _) | (None, Some(Code::Unauthenticated | Code::PermissionDenied)) => Access::Denied,
-        (Some(300..=399), _) if envelopes::header(reply, LOCATION).is_some_and(|it| is_login(&it)) => {
+        (Some(300..=399), _) if http_messages::header(reply, LOCATION).is_some_and(|it| is_login(&it)) => {
             Access::Denied
         }
         (Some(300..=399), _) => Access::Redirected,
@@ -87,7 +87,8 @@ pub(super) fn changed_lines<'a>(
 ) -> u32 {
     let names =
         Vec::from_iter(fields.filter(|it| it.kind() == Kind::Text).map(|it| it.name.trim_end_matches(SHAPE)));
-    let lines = if names == ["@text"] { envelopes::changed_lines(old, new).unwrap_or_default() } else { 0 };
+    let lines =
+        if names == ["@text"] { http_messages::changed_lines(old, new).unwrap_or_default() } else { 0 };
     lines.max(names.len()) as u32
 }
 
@@ -103,8 +104,8 @@ pub(super) fn excerpts(field: &FieldTrial, replies: [&Ending; 2]) -> [Vec<u8>; 2
     let key = name.strip_prefix(METADATA).and_then(|it| it.trim_start_matches('.').parse().ok());
     let [old, new] = replies.map(|reply| match &key {
         Some(key) => values(&reply.metadata, key).unwrap_or_default(),
-        None if name == STATUS => envelopes::header(reply, LOCATION).unwrap_or_default().into(),
-        None if is_http => envelopes::excerpt(reply, name).unwrap_or_default().into(),
+        None if name == STATUS => http_messages::header(reply, LOCATION).unwrap_or_default().into(),
+        None if is_http => http_messages::excerpt(reply, name).unwrap_or_default().into(),
         None if is_within(name, DETAILS) => details(&reply.metadata),
         None => reply.message().unwrap_or_default().to_vec(),
     });
@@ -118,7 +119,7 @@ pub(super) fn differences(types: &Types, path: &str, one: &Ending, other: &Endin
         return [(STATUS.to_owned(), kind_of_status(one, other))].into();
     }
     if is_http(path) {
-        return envelopes::differences(one, other)
+        return http_messages::differences(one, other)
             .unwrap_or_else(|| [(REPLY.to_owned(), Kind::Files)].into());
     }
     let with_kind = |name: String| {

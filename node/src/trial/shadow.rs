@@ -15,7 +15,7 @@ use wardkeep_proto::{
     error::Code,
     framing::Framing,
     headers,
-    protocol::http::{is_excepted, is_http},
+    protocol::http::{is_excepted, is_http, message::HttpRequest},
     sync::Mutex,
 };
 use wardkeep_server::boxed_service::BoxedService;
@@ -24,7 +24,7 @@ use super::{
     Mode, Reply, Tap,
     ask::{MAX_BYTES, Shadowed},
     compare::Sample,
-    envelopes, left,
+    left,
     observe::{Ending, observed},
 };
 use crate::{
@@ -104,13 +104,13 @@ impl Tap {
         request: Request<Body>,
         place: Place,
     ) -> Response<Body> {
-        let (visit, request) = envelopes::open(request).await;
+        let visit = HttpRequest::of(&request).map(|it| HttpRequest::clone(it));
         if let Some(poll) = visit.as_ref().filter(|it| it.is_long_poll()) {
             self.state.lock().coverage.skipped(poll);
         }
         let rules = self.sides.old.record.rules.load_full();
-        let visit = visit
-            .filter(|it| it.first.is_last && !is_excepted(&rules.once, it.path()) && !self.is_long_poll(it));
+        let visit =
+            visit.filter(|it| it.is_whole && !is_excepted(&rules.once, it.path()) && !self.is_long_poll(it));
         let Some(visit) = visit else {
             drop(place);
             self.state.lock().shadowable_calls -= 1;

@@ -5,7 +5,10 @@ use std::{
     pin::pin,
     sync::{
         Arc, OnceLock, Weak,
-        atomic::{AtomicBool, Ordering::SeqCst},
+        atomic::{
+            AtomicBool, AtomicU32,
+            Ordering::{Relaxed, SeqCst},
+        },
     },
     time::Duration,
 };
@@ -14,6 +17,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use wardkeep_proto::{
     Error,
+    attempt::AttemptOptions,
     context::{self, RequestContext},
     identity::Identity,
     sync::Mutex,
@@ -61,6 +65,9 @@ pub(crate) struct CallParts {
     pub(crate) tenant: OnceLock<Arc<Tenant>>,
     /// For a program: the outgoing calls of the last copy that has worked on it.
     pub(crate) copy: Mutex<Option<Arc<CopyCalls>>>,
+    /// What sessions know that copy by.
+    pub(crate) copy_id: AtomicU32,
+    pub(crate) options: AttemptOptions,
 }
 
 impl CallParts {
@@ -69,9 +76,10 @@ impl CallParts {
         caller: Option<Arc<Identity>>,
         run: Option<CancellationToken>,
         attempt: Option<Arc<Attempt>>,
+        options: AttemptOptions,
     ) -> Arc<Self> {
-        let (ended, token, permit, tenant, copy) = Default::default();
-        Arc::new(Self { request, caller, run, ended, token, attempt, permit, tenant, copy })
+        let (ended, token, permit, tenant, copy, copy_id) = Default::default();
+        Arc::new(Self { request, caller, run, ended, token, attempt, permit, tenant, copy, copy_id, options })
     }
 
     /// Cancelled when the call must end early: its incarnation is aborted, it is withdrawn, or nobody waits
@@ -131,17 +139,22 @@ impl WardContext {
     }
 
     /// Notes which copy of a program works on the call.
-    pub(crate) fn set_copy(&self, copy: Arc<CopyCalls>) {
+    pub(crate) fn set_copy(&self, copy: Arc<CopyCalls>, id: u32) {
         if let Some(call) = &self.call {
             if let Some(attempt) = &call.attempt {
                 *attempt.losers.lock() = Some(copy.losers.clone());
             }
             *call.copy.lock() = Some(copy);
+            call.copy_id.store(id, Relaxed);
         }
     }
 
-    pub(crate) fn attempt(&self) -> Option<Arc<Attempt>> {
-        self.call.as_ref()?.attempt.clone()
+    pub(crate) fn options(&self) -> AttemptOptions {
+        self.call.as_ref().map(|call| call.options).unwrap_or_default()
+    }
+
+    pub(crate) fn attempt(&self) -> Option<&Attempt> {
+        self.call.as_ref()?.attempt.as_deref()
     }
 
     /// Reports an error of this ward without ending anything. The error is logged, can be looked up by its
@@ -226,7 +239,8 @@ impl WardContext {
     /// error here: check [`ProgramOutput::status`].
     pub async fn run(&self, program: &Program) -> Result<ProgramOutput, Error> {
         self.preempt_point()?;
-        subprocess::run(program, &self.incarnation.home.guard, self.attempt(), self.cancelled(), drop).await
+        let attempt = self.call.as_ref().and_then(|call| call.attempt.clone());
+        subprocess::run(program, &self.incarnation.home.guard, attempt, self.cancelled(), drop).await
     }
 
     /// Whether your code should stop: the context was cancelled, or the call's deadline has passed.

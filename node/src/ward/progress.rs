@@ -2,9 +2,11 @@
 
 use std::sync::{Arc, atomic::AtomicBool};
 
-use http::{HeaderMap, HeaderValue};
+use http::{HeaderMap, HeaderValue, Response};
+use tonic::body::Body;
 use wardkeep_proto::{
     headers::{GRPC_STATUS, find_header},
+    protocol::http::message::HttpReply,
     sync::Mutex,
     v1,
 };
@@ -72,21 +74,22 @@ impl CallProgress {
         }
     }
 
-    /// The handler has answered with these headers, or has failed (`None`). The request does not count any more if
+    /// The handler has answered with this reply, or has failed (`None`). The request does not count any more if
     /// something dies.
     ///
-    /// A Rust handler that fails has its status in the headers. The reply of a program may still fail in its trailers,
+    /// A Rust handler that fails has its status in the headers. The gRPC reply of a program may still fail in its trailers,
     /// so [`Self::program_ended`] has to follow.
-    pub(crate) fn answered(&self, head: Option<&HeaderMap>, is_program: bool) {
+    pub(crate) fn answered(&self, reply: Option<&Response<Body>>, is_program: bool) {
         let mut noted = self.noted.lock();
         noted.answered = true;
         let Some(mut request) = noted.request.take() else { return };
-        let Some(head) = head else { return };
+        let Some(reply) = reply else { return };
+        let head = reply.headers();
         // Most replies have only a `content-type`.
         let status = if head.len() > 1 { find_header(head, &GRPC_STATUS) } else { None };
         match status {
             Some(status) => request.end(is_success(status)),
-            None if is_program => {
+            None if is_program && HttpReply::of(reply).is_none() => {
                 request.reply_begun();
                 noted.request = Some(request);
             }

@@ -13,7 +13,9 @@ pub const GROUP_HASH_VERSION: &str = "g1";
 pub const EXACT_HASH_VERSION: &str = "e1";
 
 /// Our files and folders that have moved, and where they were. Their errors keep their groups. The first match counts.
-const MOVED: [(&str, &str); 8] = [
+const MOVED: [(&str, &str); 10] = [
+    ("node/src/serving/forward/faults.rs", "node/src/serving/forward.rs"),
+    ("node/src/serving/forward/http.rs", "node/src/serving/forward/envelope.rs"),
     ("wardkeep-config/src/", "supervisor/src/config/"),
     ("wardkeep-console/src/operator/", "supervisor/src/operator/"),
     ("wardkeep-console/src/", "supervisor/src/console/"),

@@ -4,12 +4,12 @@
 //! |---|---|---|
 //! | What is its name? | [`grpc`] | [`http::routes`] |
 //! | Is it safe? | [`descriptors`](crate::descriptors), [`patterns`](crate::patterns) | [`http::is_safe`] |
-//! | How did it end? | [`read_headers`](crate::error::read_headers) | [`http::write_ending`] |
+//! | How did it end? | [`read_headers`](crate::error::read_headers) | [`http::write_failure`] |
 //! | Are two replies equal? | [`fields`](crate::fields) | `http::compare` |
 //! | How do we say no? | [`write_headers`](crate::error::write_headers) | [`http::status_of`] |
 //!
-//! Between a proxy and the program, an HTTP request travels in an [`envelope`](http::envelope), which has the form of a gRPC
-//! call. So balancing, hedging, results and overload protection exist once. The functions here take the path of either.
+//! Between a proxy and the program, an HTTP [`message`](http::message) is part of a call. So balancing, hedging, results and
+//! overload protection exist once. The functions here take the path of either.
 
 pub mod grpc;
 pub mod http;

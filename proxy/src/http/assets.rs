@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use http::{HeaderValue, Request, Response, StatusCode};
-use http_body_util::{BodyExt as _, Full};
 use tonic::body::Body;
 use wardkeep_node::outgoing::CopyCalls;
 use wardkeep_proto::{
     affinity::{Affinity, Home},
     headers::ASSET_NODE,
-    protocol::http::status_in,
+    protocol::http::message::{HttpReply, HttpRequest},
 };
 
 use crate::{requests::Recording, route::Router};
@@ -17,32 +16,29 @@ use crate::{requests::Recording, route::Router};
 /// A node names the first and the last of its deploy.
 const MAX_NODES: usize = 2;
 
-/// Sends the envelope of a safe request for an asset with a hash in its name.
+/// Sends a safe request for an asset with a hash in its name.
 pub(super) async fn send(
     router: &Router,
-    envelope: Request<Body>,
+    call: Request<Body>,
+    request: Arc<HttpRequest>,
     calls: Option<&Arc<CopyCalls>>,
     recording: &Recording,
 ) -> Response<Body> {
-    let (head, body) = envelope.into_parts();
-    let body = match body.collect().await {
-        Ok(body) => body.to_bytes(),
-        Err(status) => return status.into_http(),
-    };
-    let envelope = || Request::from_parts(head.clone(), Body::new(Full::new(body.clone())));
-    let reply = router.send_envelope(envelope(), calls, recording).await;
+    let (head, _) = call.into_parts();
+    let call = || Request::from_parts(head.clone(), Body::empty());
+    let reply = router.send_http(call(), request.clone(), calls, recording).await;
 
     let named = reply.headers().get_all(ASSET_NODE).iter().filter_map(|id| id.to_str().ok()?.parse().ok());
     for member in Vec::from_iter(named.take(MAX_NODES)) {
         // That is how a request is sent to one member, and to no other.
-        let mut again = envelope();
+        let mut again = call();
         Affinity::write_session(
             again.headers_mut(),
             HeaderValue::from_static("asset"),
             Some(Home { member, copy: 0 }),
         );
-        let other = router.send_envelope(again, calls, recording).await;
-        if status_in(other.headers()).is_some_and(|it| it.is_success() || it == StatusCode::NOT_MODIFIED) {
+        let other = router.send_http(again, request.clone(), calls, recording).await;
+        if HttpReply::status_of(&other).is_some_and(|it| it.is_success() || it == StatusCode::NOT_MODIFIED) {
             return other;
         }
     }

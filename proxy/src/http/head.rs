@@ -6,8 +6,11 @@ use http::{
     HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version, header, request::Parts, uri::Authority,
 };
 use tonic::transport::server::TcpConnectInfo;
-use wardkeep_proto::protocol::http::{
-    FORWARDED_FOR, FORWARDED_HOST, FORWARDED_PROTO, has_item, hosts, items, remove_hop_by_hop,
+use wardkeep_proto::{
+    headers::find_header,
+    protocol::http::{
+        FORWARDED_FOR, FORWARDED_HOST, FORWARDED_PROTO, has_item, hosts, items, remove_hop_by_hop,
+    },
 };
 
 use super::problem::Refusal;
@@ -15,10 +18,43 @@ use crate::digits::write_address;
 
 /// What a request has turned out to be.
 pub(super) struct Checked {
-    /// The name in its `Host`, without the port.
-    pub(super) host: String,
+    host: HeaderValue,
     pub(super) is_upgrade: bool,
     pub(super) expects_continue: bool,
+}
+
+impl Checked {
+    /// The name in its `Host`, without the port.
+    pub(super) fn host(&self) -> &str {
+        hosts::name_in(self.host.to_str().unwrap_or_default())
+    }
+}
+
+/// Which of these headers a request has. One pass over its names is quicker than a look-up for each.
+#[derive(Clone, Copy, Default)]
+struct Present {
+    expect: bool,
+    host: bool,
+    te: bool,
+    transfer_encoding: bool,
+    upgrade: bool,
+}
+
+impl Present {
+    fn in_headers(headers: &HeaderMap) -> Self {
+        let mut has = Self::default();
+        for name in headers.keys() {
+            match name.as_str() {
+                "expect" => has.expect = true,
+                "host" => has.host = true,
+                "te" => has.te = true,
+                "transfer-encoding" => has.transfer_encoding = true,
+                "upgrade" => has.upgrade = true,
+                _ => {}
+            }
+        }
+        has
+    }
 }
 
 fn bad(line: &'static str) -> Refusal {
@@ -31,20 +67,21 @@ pub(super) fn check(
     has_body: bool,
     is_trusted: impl Fn(IpAddr) -> bool,
 ) -> Result<Checked, Refusal> {
-    check_verb_and_framing(head)?;
+    let has = Present::in_headers(&head.headers);
+    check_verb_and_framing(head, has)?;
     let host = host(head)?;
-    let upgrade = upgrade(head).filter(|_| !has_body);
+    let upgrade = if has.upgrade && !has_body { upgrade(head) } else { None };
     let headers = &mut head.headers;
-    let expects_continue =
-        has_body && head.version == Version::HTTP_11 && has_item(headers, &header::EXPECT, "100-continue");
-    let accepts_trailers = has_item(headers, &header::TE, "trailers");
+    let may_continue = has.expect && has_body && head.version == Version::HTTP_11;
+    let expects_continue = may_continue && has_item(headers, &header::EXPECT, "100-continue");
+    let accepts_trailers = has.te && has_item(headers, &header::TE, "trailers");
     remove_hop_by_hop(headers);
 
     let peer = head.extensions.get().and_then(TcpConnectInfo::remote_addr).map(|it| it.ip().to_canonical());
     remove_unbelieved(headers, peer.is_some_and(is_trusted));
     add_forwarded(headers, peer, &host);
     headers.append(header::VIA, via(head.version));
-    if !expects_continue {
+    if has.expect && !expects_continue {
         headers.remove(header::EXPECT);
     }
     if accepts_trailers {
@@ -53,14 +90,15 @@ pub(super) fn check(
     if head.version == Version::HTTP_2 {
         join(headers, header::COOKIE, "; ", None);
     }
-    let name = hosts::name_in(host.to_str().unwrap_or_default()).to_owned();
-    headers.insert(header::HOST, host);
+    if !has.host || head.uri.authority().is_some() {
+        headers.insert(header::HOST, host.clone());
+    }
     let is_upgrade = upgrade.is_some();
     headers.extend(upgrade.map(|protocols| (header::UPGRADE, protocols)));
-    Ok(Checked { host: name, is_upgrade, expects_continue })
+    Ok(Checked { host, is_upgrade, expects_continue })
 }
 
-fn check_verb_and_framing(head: &mut Parts) -> Result<(), Refusal> {
+fn check_verb_and_framing(head: &mut Parts, has: Present) -> Result<(), Refusal> {
     if head.method == Method::CONNECT {
         return Err(Refusal::Request(StatusCode::METHOD_NOT_ALLOWED, "This server opens no tunnels."));
     }
@@ -69,7 +107,7 @@ fn check_verb_and_framing(head: &mut Parts) -> Result<(), Refusal> {
         return Err(bad("The path of a request must begin with a slash."));
     }
     // hyper has made sure that the last one is `chunked`.
-    if head.headers.contains_key(header::TRANSFER_ENCODING) {
+    if has.transfer_encoding {
         let (mut encodings, line) =
             (items(&head.headers, &header::TRANSFER_ENCODING), "Transfer-Encoding can only be chunked.");
         if encodings.nth(1).is_some() {
@@ -100,9 +138,18 @@ fn host(head: &Parts) -> Result<HeaderValue, Refusal> {
         }
         (None, None) => None,
     };
-    let is_valid =
-        |host: &HeaderValue| !host.as_bytes().contains(&b'@') && Authority::try_from(host.as_bytes()).is_ok();
-    host.filter(is_valid).ok_or_else(|| bad("A request must have exactly one valid Host header."))
+    let valid = host.filter(|host| is_valid_host(host.as_bytes()));
+    valid.ok_or_else(|| bad("A request must have exactly one valid Host header."))
+}
+
+fn is_valid_host(host: &[u8]) -> bool {
+    // Parsing copies, and the usual names need none.
+    let mut parts = host.splitn(2, |byte| *byte == b':');
+    let (name, port) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+    let is_usual = !name.is_empty()
+        && name.iter().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-'))
+        && port.iter().all(u8::is_ascii_digit);
+    is_usual || !host.contains(&b'@') && Authority::try_from(host).is_ok()
 }
 
 /// The protocols that the caller asks for. Never HTTP/2: its requests would pass by unseen, with any headers.
@@ -145,16 +192,18 @@ fn add_forwarded(headers: &mut HeaderMap, peer: Option<IpAddr>, host: &HeaderVal
 /// Makes one value of those that a header has, and of `last`.
 fn join(headers: &mut HeaderMap, name: HeaderName, separator: &str, last: Option<IpAddr>) {
     let mut joined = Vec::with_capacity("255.255.255.255".len());
-    for value in headers.get_all(&name) {
-        joined.extend_from_slice(value.as_bytes());
-        joined.extend_from_slice(separator.as_bytes());
+    if find_header(headers, &name).is_some() {
+        for value in headers.get_all(&name) {
+            joined.extend_from_slice(value.as_bytes());
+            joined.extend_from_slice(separator.as_bytes());
+        }
     }
     match last {
         Some(address) => write_address(&mut joined, address),
         None if joined.is_empty() => return,
         None => joined.truncate(joined.len() - separator.len()),
     }
-    if let Ok(joined) = HeaderValue::from_bytes(&joined) {
+    if let Ok(joined) = HeaderValue::try_from(joined) {
         headers.insert(name, joined);
     }
 }

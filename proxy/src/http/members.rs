@@ -1,4 +1,4 @@
-//! HTTP servers as members of a channel. Each gets a translator that opens envelopes, and that answers its health checks.
+//! Plain HTTP servers as members of a channel.
 
 use std::sync::Arc;
 
@@ -6,10 +6,10 @@ use futures_util::future::BoxFuture;
 use http::{Request, Response, request::Parts};
 use tonic::{Status, body::Body};
 use tower::BoxError;
-use wardkeep_client::{Member, ReplicatedBuilder, Translator};
+use wardkeep_client::{HttpServer, Member, NotReady, ReplicatedBuilder};
 use wardkeep_config::proxy::ProxyFile;
 use wardkeep_node::WorkerQueue;
-use wardkeep_proto::protocol::http::{hosts, is_http, service, ward_of};
+use wardkeep_proto::protocol::http::{hosts, message::HttpRequest, service, ward_of};
 use wardkeep_server::upstream::{
     self, Connect, Failure, PROBE_IS_REDIRECTED, Settings, Unwell, Upstream, parse_probe,
 };
@@ -44,7 +44,7 @@ pub(crate) fn speak_http(channel: ReplicatedBuilder, file: &ProxyFile) -> Result
     };
     let has_sessions = file.sticky || file.affinity.is_some() && !file.loose_affinity;
     let ProxyFile { workers, max_wait, observe, .. } = *file;
-    Ok(channel.translate_for_members(move |member: &Member, connect: Connect| {
+    Ok(channel.http_members(move |member: &Member, connect: Connect| {
         let queue =
             (has_sessions && workers.is_some()).then(|| WorkerQueue::new(workers, max_wait, None, observe));
         Arc::new(HttpMember {
@@ -70,48 +70,51 @@ struct HttpMember {
     queue: Option<WorkerQueue>,
 }
 
-impl Translator for HttpMember {
-    fn ping(&self) -> BoxFuture<'_, bool> {
-        Box::pin(async { self.upstream.ping().await.is_ok() })
-    }
-
+impl HttpServer for HttpMember {
     fn send<'a>(
         &'a self,
-        head: &'a Parts,
-        body: Body,
+        request: &'a HttpRequest,
+        call: &'a Parts,
+        rest: Body,
         on_resend: &'a (dyn Fn() + Sync),
     ) -> BoxFuture<'a, Result<Response<Body>, BoxError>> {
-        if !is_http(head.uri.path()) {
-            return Box::pin(check(&self.upstream, &self.host));
-        }
-        let send = move |body| async move {
-            let mut request = upstream::Request::read(&head.headers, body).await?;
-            request.envelope = Some(head.uri.clone());
+        let send = move |rest| async move {
+            let mut request = upstream::Request::new(request, call, rest);
             self.upstream.send(&mut request, on_resend).await.map_err(error_for_channel)
         };
         match self.queue.clone() {
             Some(queue) => {
-                let request = Request::from_parts(head.clone(), body);
-                Box::pin(queue.send(request, move |request, _| send(request.into_body())))
+                let call = Request::from_parts(call.clone(), rest);
+                Box::pin(queue.send(call, move |call, _| send(call.into_body())))
             }
-            None => Box::pin(send(body)),
+            None => Box::pin(send(rest)),
         }
+    }
+
+    fn check(&self) -> BoxFuture<'_, Result<(), NotReady>> {
+        Box::pin(async {
+            let was_redirected = self.upstream.is_probe_redirected();
+            let checked = self.upstream.check(&self.host).await;
+            if !was_redirected && self.upstream.is_probe_redirected() {
+                tracing::warn!(target: "wardkeep::proxy::http::members", host = self.host, "a member {PROBE_IS_REDIRECTED}");
+            }
+
+            checked.map_err(|unwell| match unwell {
+                Unwell::Failed(bad @ Failure::BadReply(_)) => NotReady::NotServing(with_advice(&bad)),
+                Unwell::Failed(failure) => NotReady::Down(error_for_channel(failure)),
+                Unwell::Closes => NotReady::Down(unwell.into()),
+                Unwell::Probe(_) => NotReady::NotServing(format!("it {unwell}")),
+            })
+        })
+    }
+
+    fn ping(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async { self.upstream.ping().await.is_ok() })
     }
 }
 
-/// Answers `grpc.health.v1`. A server that is well answers like one that has no such service.
-async fn check(upstream: &Upstream, host: &str) -> Result<Response<Body>, BoxError> {
-    let was_redirected = upstream.is_probe_redirected();
-    let checked = upstream.check(host).await;
-    if !was_redirected && upstream.is_probe_redirected() {
-        tracing::warn!(target: "wardkeep::proxy::http::members", host, "a member {PROBE_IS_REDIRECTED}");
-    }
-    match checked {
-        Ok(()) => Ok(Status::unimplemented("").into_http()),
-        Err(Unwell::Failed(failure)) => Err(error_for_channel(failure)),
-        Err(Unwell::Closes) => Err(Unwell::Closes.into()),
-        Err(probe) => Ok(Status::unavailable(format!("it {probe}")).into_http()),
-    }
+fn with_advice(bad_reply: &Failure) -> String {
+    format!("{bad_reply}; if it speaks HTTP/2, pass --http2")
 }
 
 /// The channel knows its own errors of connecting.
@@ -119,9 +122,7 @@ fn error_for_channel(failure: Failure) -> BoxError {
     match failure {
         Failure::Unsent(error) => error,
         Failure::BadRequest(status) => status.into(),
-        bad @ Failure::BadReply(_) => {
-            Status::unknown(format!("{bad}; if it speaks HTTP/2, pass --http2")).into()
-        }
+        bad @ Failure::BadReply(_) => Status::unknown(with_advice(&bad)).into(),
         other => other.into(),
     }
 }

@@ -1,9 +1,8 @@
-//! The proxy for HTTP. A [`Front`] puts each request into an envelope, gives that to the replicated channel, and takes the reply
-//! out of its own.
+//! The proxy for HTTP. A [`Front`] makes a call of each request, and gives that to the replicated channel.
 //!
 //! [`head`] checks a request and rewrites its headers. [`targets`] finds its service and its name, with [`slugs`]. [`problem`] has our own
 //! replies, [`sessions`] keeps users with their copies, by [`cookies`] and [`homes`], [`assets`] finds the release of a page, and [`members`] talks to servers that are no wards.
-//! [`buffering`] keeps slow visitors from their workers.
+//! [`buffering`] keeps slow visitors from their workers, and [`upgrade`] connects WebSockets.
 
 mod assets;
 mod buffering;
@@ -15,51 +14,41 @@ mod problem;
 mod sessions;
 mod slugs;
 mod targets;
+mod upgrade;
 
-use std::{future::pending, io::Cursor, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
-use bytes::Bytes;
-use futures_util::{FutureExt as _, future::BoxFuture};
-use http::{HeaderValue, Method, Request, Response, StatusCode, request::Parts};
+use futures_util::future::BoxFuture;
+use http::{Method, Request, Response, StatusCode, request::Parts, uri::PathAndQuery};
 use http_body::Body as _;
-use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use ipnet::IpNet;
-use tokio::{io::AsyncReadExt as _, sync::oneshot, time::sleep};
 use tonic::{Status, body::Body};
 use wardkeep_client::Replicated;
 use wardkeep_config::proxy::ProxyFile;
 use wardkeep_node::outgoing::{CopyCalls, way_out::Owner};
 use wardkeep_proto::{
+    affinity::Home,
     error::ERROR_ID_KEY,
     headers::{self, find_header},
     protocol::http::{
         assets::is_hashed,
-        check_paths,
-        envelope::{Content, Part, Reader, malformed, read_fields, write_fields},
-        is_excepted, is_safe, status_in,
+        check_paths, is_excepted, is_safe,
+        message::{Begun, HttpReply, HttpRequest},
     },
-    tls::{Caller, Io},
-};
-use wardkeep_server::{
-    http1::Upgrade,
-    tunnel::{self, Received},
 };
 
 pub(super) use self::targets::Assignment;
 use self::{
-    head::Checked,
     problem::{Format, Refusal},
     sessions::{Sessions, home_of},
-    targets::Targets,
+    targets::{Found, Targets},
+    upgrade::Tunnel,
 };
 use super::{quick_stop::MayWrite, requests::Recording, route::Router};
 
 /// A body of up to this size travels with its head, if it arrives within this time. Such a request can move on to another copy
 /// until a byte of it has been sent.
 const SHORT_BODY: (u64, Duration) = (32 << 10, Duration::from_millis(100));
-
-/// After an upgrade: how long the program may go on sending when the caller has closed its side.
-const HALF_CLOSED_FOR: Duration = Duration::from_secs(30);
 
 const ERROR_ID: http::HeaderName = http::HeaderName::from_static(ERROR_ID_KEY);
 
@@ -99,13 +88,6 @@ pub(super) struct Front {
     settings: Settings,
 }
 
-/// The body of a request, while it waits for the reply that asks for it.
-struct Withheld {
-    /// `None` for an upgrade, whose body is the connection.
-    body: Option<Body>,
-    release: oneshot::Sender<Body>,
-}
-
 impl Front {
     pub(super) fn new(
         router: Arc<Router>,
@@ -137,6 +119,7 @@ impl Front {
         })
     }
 
+    /// The way of a request, from its caller to the reply.
     async fn exchange(
         &self,
         request: Request<Body>,
@@ -145,24 +128,23 @@ impl Front {
         recording: &Recording,
     ) -> Result<Response<Body>, Refusal> {
         let (mut head, body) = request.into_parts();
-        let mut envelope = Request::new(Body::empty());
+        let mut call = Request::new(Body::empty());
+
+        // 1. Check the request, and rewrite its headers for the program.
         if let Some(owner) = owner {
-            self.router.admit_owner(owner, head.extensions.get(), envelope.headers_mut())?;
-            envelope
-                .headers_mut()
-                .extend(head.headers.remove(headers::SHADOW).map(|it| (headers::SHADOW, it)));
+            self.router.admit_owner(owner, head.extensions.get(), call.headers_mut())?;
+            call.headers_mut().extend(head.headers.remove(headers::SHADOW).map(|it| (headers::SHADOW, it)));
         }
         let has_body = !body.is_end_stream();
         let is_trusted =
             |peer| owner.is_some() || self.settings.trusted_proxies.iter().any(|it| it.contains(&peer));
         let checked = head::check(&mut head, has_body, is_trusted)?;
-        let target = match self.targets.find(&checked.host, &head.method, head.uri.path(), recording).await {
+
+        // 2. Find its service and its route, whether it is safe, and its session.
+        let target = match self.targets.find(checked.host(), &head.method, head.uri.path(), recording).await {
             Err(Refusal::Error(error)) => return Err(self.router.record(error).into()),
             found => found?,
         };
-
-        *envelope.method_mut() = Method::POST;
-        *envelope.uri_mut() = target.path.clone();
         let is_safe = is_safe(&head.method, has_body, checked.is_upgrade)
             && !target.is_excepted
             && !is_excepted(&self.settings.once, head.uri.path());
@@ -170,33 +152,40 @@ impl Front {
         if is_safe {
             drop(may_write);
         }
-        let is_asset = is_safe && is_hashed(head.uri.path());
-        label(&mut envelope, &mut head, is_safe);
         let sessions = &self.settings.sessions;
-        let mut visit =
-            sessions.begin(target.ward(), target.is_sticky, &head.headers, envelope.headers_mut());
+        let mut visit = sessions.begin(target.ward(), target.is_sticky, &head.headers, call.headers_mut());
+
+        // 3. Receive as much of its body as need not keep a worker waiting.
         let may_buffer = self.settings.buffers && owner.is_none();
         let buffers = || may_buffer && self.router.most_workers(target.path.path()) <= buffering::FEW_WORKERS;
-        let withheld;
-        (*envelope.body_mut(), withheld) =
-            wrap(head, body, &checked, buffers).await.map_err(Refusal::unreadable)?;
+        let (tunnel, body) = if checked.is_upgrade {
+            let (tunnel, body) = Tunnel::new();
+            (Some(tunnel), Begun::new(body))
+        } else if has_body && !checked.expects_continue {
+            (None, Box::pin(receive(&head, body, &buffers)).await.map_err(Refusal::unreadable)?)
+        } else {
+            (None, Begun::new(body))
+        };
+        let request = into_call(head, body, is_safe, &target, &mut call);
 
+        // 4. The channel sends it to one member or to several.
         let waiting = self.targets.waiting(&target);
-        let reply = if is_asset {
+        let reply = if is_safe && is_hashed(request.path()) {
             // Another release may answer, and that must not move a session.
             visit = None;
-            Box::pin(assets::send(&self.router, envelope, calls, recording)).await
+            Box::pin(assets::send(&self.router, call, request, calls, recording)).await
         } else {
-            self.router.send_envelope(envelope, calls, recording).await
+            self.router.send_http(call, request, calls, recording).await
         };
         waiting.got_reply();
-        if status_in(reply.headers()).is_none() {
-            return Err(self.router.error_of(reply).into());
+
+        // 5. Its caller gets the program's reply.
+        let (mut reply, home) = self.for_caller(reply, visit.is_some())?;
+        if let Some(tunnel) = tunnel
+            && reply.status() == StatusCode::SWITCHING_PROTOCOLS
+        {
+            tunnel.open_after(&mut reply, recording.clone());
         }
-        let visit = visit.and_then(|visit| Some((visit, home_of(&reply)?)));
-        let mut reply = unwrap(reply, withheld, recording)
-            .await
-            .map_err(|status| self.router.error_of(status.into_http()))?;
         // A short reply has arrived as a whole.
         if reply.body().size_hint().exact().is_none()
             && let Some(length) = buffering::length(reply.headers())
@@ -204,7 +193,7 @@ impl Front {
         {
             reply = reply.map(|body| buffering::relieve(body, length));
         }
-        if let Some((visit, home)) = visit {
+        if let Some((visit, home)) = visit.zip(home) {
             sessions.end(visit, home, reply.headers_mut());
         }
         if let Some(path) = self.targets.answered(target, reply.status()) {
@@ -212,135 +201,78 @@ impl Front {
         }
         Ok(reply)
     }
+
+    /// The program's reply out of the reply to a call. For a session, also where it has come from.
+    fn for_caller(
+        &self,
+        mut reply: Response<Body>,
+        is_session: bool,
+    ) -> Result<(Response<Body>, Option<Home>), Refusal> {
+        let Some(mut head) = reply.extensions_mut().remove::<HttpReply>() else {
+            return Err(self.router.error_of(reply).into());
+        };
+        let home = if is_session { home_of(&head) } else { None };
+        if let Some(id) = find_header(reply.headers(), &ERROR_ID) {
+            head.headers.insert(ERROR_ID, id.clone());
+        }
+
+        let mut reply = Response::new(reply.into_body());
+        *reply.status_mut() = head.status;
+        *reply.headers_mut() = head.headers;
+        Ok((reply, home))
+    }
 }
 
-/// Tells the channel and the node what they need to know without opening the envelope.
-fn label(envelope: &mut Request<Body>, head: &mut Parts, is_safe: bool) {
-    if let Some(caller) = head.extensions.remove::<Caller>() {
-        envelope.extensions_mut().insert(caller);
+/// Reads a short body, or the beginning of one without a length. `buffers` says whether a slow one is received as a whole.
+async fn receive(head: &Parts, body: Body, buffers: impl Fn() -> bool) -> Result<Begun<Body>, Status> {
+    // A body of HTTP/2 does not know its length.
+    let length = body.size_hint().exact().or_else(|| buffering::length(&head.headers));
+    let (most, patience) = SHORT_BODY;
+    if let Some(length) = length.filter(|length| *length > most) {
+        let is_buffered = length <= buffering::MAX_BODY_BYTES && buffers();
+        return Ok(Begun::new(if is_buffered { buffering::receive(body, length).await? } else { body }));
     }
-    let labels = envelope.headers_mut();
-    if is_safe {
-        labels.insert(headers::SAFE, HeaderValue::from_static("1"));
+
+    // If one without a length ends in time, the program gets it with a length. Some cannot read chunks.
+    let limit = if length.is_some() { usize::MAX } else { most as usize };
+    let mut body = Begun::new(body);
+    body.fill(limit, patience).await?;
+    if length.is_some() && !body.is_whole() && buffers() {
+        body.fill(limit, buffering::IDLE_TIMEOUT).await?;
     }
+    Ok(body)
+}
+
+/// Returns the request for the program, and gives its `call` all else.
+fn into_call(
+    head: Parts,
+    mut body: Begun<Body>,
+    is_safe: bool,
+    target: &Found,
+    call: &mut Request<Body>,
+) -> Arc<HttpRequest> {
+    let request = HttpRequest {
+        method: head.method,
+        target: head.uri.into_parts().path_and_query.unwrap_or(PathAndQuery::from_static("/")),
+        headers: head.headers,
+        is_whole: body.is_whole(),
+        data: std::mem::take(&mut body.data),
+        is_safe,
+    };
+
+    *call.method_mut() = Method::POST;
+    *call.uri_mut() = target.path.clone();
+    *call.extensions_mut() = head.extensions;
+    *call.body_mut() = Body::new(body);
     // One of version 00, which has 55 bytes.
-    if let Some(trace) = find_header(&head.headers, &headers::TRACEPARENT).filter(|it| it.len() == 55) {
-        labels.insert(headers::TRACEPARENT, trace.clone());
+    if let Some(trace) = request.headers.get(headers::TRACEPARENT).filter(|it| it.len() == 55) {
+        call.headers_mut().insert(headers::TRACEPARENT, trace.clone());
     }
+    Arc::new(request)
 }
 
 /// The reply of a port that has no HTTP service.
 pub(super) fn only_grpc(request: &Request<Body>) -> Response<Body> {
     Refusal::Request(StatusCode::MISDIRECTED_REQUEST, "This port serves only gRPC.")
         .reply(Format::of(request))
-}
-
-/// Makes the body of a request's envelope. `buffers` says whether a slow one is received first.
-async fn wrap(
-    head: Parts,
-    mut body: Body,
-    checked: &Checked,
-    buffers: impl Fn() -> bool,
-) -> Result<(Body, Option<Withheld>), Status> {
-    let mut first = Part {
-        method: if head.method == Method::GET {
-            "GET".into()
-        } else {
-            Bytes::copy_from_slice(head.method.as_str().as_bytes())
-        },
-        target: head.uri.path_and_query().map_or_else(|| "/".into(), |target| target.to_string().into()),
-        headers: write_fields(&head.headers),
-        ..Part::default()
-    };
-    // A body of HTTP/2 does not know its length.
-    let length = body.size_hint().exact().or_else(|| buffering::length(&head.headers));
-    drop(head);
-    if checked.is_upgrade || checked.expects_continue {
-        let (release, released) = oneshot::channel();
-        let frames = async {
-            match released.await {
-                Ok(body) => BodyStream::new(body),
-                // The program has replied without it. The end of that reply ends this, too.
-                Err(_) => pending().await,
-            }
-        };
-        let later = StreamBody::new(Box::pin(frames).flatten_stream());
-        let withheld = Withheld { body: checked.expects_continue.then_some(body), release };
-        return Ok((first.followed_by(later, |status| status), Some(withheld)));
-    }
-    let (most, patience) = SHORT_BODY;
-    match length {
-        Some(length) if length <= most => {
-            first.fill(&mut body, usize::MAX, patience).await?;
-            if !first.is_last && buffers() {
-                first.fill(&mut body, usize::MAX, buffering::IDLE_TIMEOUT).await?;
-            }
-        }
-        Some(length) if length <= buffering::MAX_BODY_BYTES && buffers() => {
-            body = Box::pin(buffering::receive(body, length)).await?;
-        }
-        Some(_) => {}
-        // If it ends in time, the program gets it with a length. Some cannot read chunks.
-        None => first.fill(&mut body, most as usize, patience).await?,
-    }
-    Ok((first.followed_by(body, |status| status), None))
-}
-
-/// Takes a reply out of its envelope.
-async fn unwrap(
-    envelope: Response<Body>,
-    mut withheld: Option<Withheld>,
-    recording: &Recording,
-) -> Result<Response<Body>, Status> {
-    let (mut outer, body) = envelope.into_parts();
-    let mut reader = Reader::new(body);
-    let mut first = reader.next().await?;
-    if first.status == 100 {
-        // hyper says `100 Continue` when the body is first read.
-        if let Some(Withheld { body: Some(body), release }) = withheld.take() {
-            _ = release.send(body);
-        }
-        first = reader.next().await?;
-        outer.headers = reader.trailers.take().unwrap_or_default();
-    }
-    let mut reply = Response::new(Body::empty());
-    let status = u16::try_from(first.status).ok().and_then(|status| StatusCode::from_u16(status).ok());
-    *reply.status_mut() = status.ok_or_else(|| malformed("it has no status"))?;
-    *reply.headers_mut() = read_fields(&first.headers)?;
-    if let Some(id) = find_header(&outer.headers, &ERROR_ID) {
-        reply.headers_mut().insert(ERROR_ID, id.clone());
-    }
-    let content = Content::new(&first, Some(reader));
-    match withheld {
-        Some(Withheld { release, .. }) if reply.status() == StatusCode::SWITCHING_PROTOCOLS => {
-            let recording = recording.clone();
-            reply
-                .extensions_mut()
-                .insert(Upgrade::new(|io, read| connect(io, read, release, content, recording).boxed()));
-        }
-        _ => *reply.body_mut() = Body::new(content),
-    }
-    Ok(reply)
-}
-
-/// Connects a caller to the program after an upgrade. `read` is what the caller has sent already.
-async fn connect(
-    io: Box<dyn Io>,
-    read: Bytes,
-    release: oneshot::Sender<Body>,
-    content: Content,
-    recording: Recording,
-) {
-    let (reading, writing) = tokio::io::split(io);
-    let (is_open, closed) = oneshot::channel::<()>();
-    let received = Received(Cursor::new(read).chain(reading)).map_frame(move |frame| {
-        let _until_the_end = &is_open;
-        frame
-    });
-    let received = Body::new(received.map_err(|error| Status::cancelled(error.to_string())));
-    _ = release.send(recording.request_body(received));
-    tokio::select! {
-        () = tunnel::send(recording.reply_body(Body::new(content)), writing) => {}
-        () = closed.then(|_| sleep(HALF_CLOSED_FOR)) => {}
-    }
 }

@@ -5,14 +5,13 @@
 
 use std::sync::Arc;
 
-use http::{HeaderMap, HeaderName, HeaderValue, Response};
-use tonic::body::Body;
-use wardkeep_client::Winner;
+use http::{HeaderMap, HeaderName, HeaderValue};
 use wardkeep_config::proxy::{COOKIE, ProxyFile};
 use wardkeep_proto::{
     affinity::{self, Affinity, Home},
-    headers::{AFFINITY, COPY, find_header},
+    headers::AFFINITY,
     load::hash,
+    protocol::http::message::HttpReply,
     sync::Mutex,
 };
 
@@ -74,18 +73,18 @@ impl Sessions {
         Ok(Self { source, is_loose: file.loose_affinity, is_sticky: file.sticky, homes: Arc::default() })
     }
 
-    /// Tells the `envelope` of a request where that belongs. Returns `None` if its reply needs no [`Self::end`].
+    /// Says in the headers of its `call` where a request belongs. Returns `None` if its reply needs no [`Self::end`].
     pub(super) fn begin(
         &self,
         ward: &str,
         is_sticky_ward: bool,
         request: &HeaderMap,
-        envelope: &mut HeaderMap,
+        call: &mut HeaderMap,
     ) -> Option<Visit> {
         if self.is_sticky || is_sticky_ward {
             let (cookie, home) = OwnCookie::read(ward, request);
             if home.is_some() {
-                Affinity::write_session(envelope, cookie.user.into(), home);
+                Affinity::write_session(call, cookie.user.into(), home);
             }
             return Some(Visit { home, kind: VisitKind::OwnCookie(cookie) });
         }
@@ -95,7 +94,7 @@ impl Sessions {
         };
         let value = value.and_then(key_value);
         if self.is_loose {
-            envelope.extend(value.map(|value| (AFFINITY, value)));
+            call.extend(value.map(|value| (AFFINITY, value)));
             return None;
         }
 
@@ -103,7 +102,7 @@ impl Sessions {
         let key = value.as_ref().map(|value| table_key(ward, value));
         let home = key.and_then(|key| self.homes.lock().get(key));
         if let Some(value) = value {
-            Affinity::write_session(envelope, value, home);
+            Affinity::write_session(call, value, home);
         }
         Some(Visit { home, kind: VisitKind::Keyed { ward, key } })
     }
@@ -128,11 +127,9 @@ impl Sessions {
     }
 }
 
-/// Where the envelope of a reply has come from.
-pub(super) fn home_of(envelope: &Response<Body>) -> Option<Home> {
-    let member = affinity::id(&envelope.extensions().get::<Winner>()?.node);
-    let copy = find_header(envelope.headers(), &COPY).and_then(|id| id.to_str().ok()?.parse().ok());
-    Some(Home { member, copy: copy.unwrap_or_default() })
+/// Where a reply has come from.
+pub(super) fn home_of(reply: &HttpReply) -> Option<Home> {
+    Some(Home { member: affinity::id(reply.member.as_ref()?), copy: reply.copy.unwrap_or_default() })
 }
 
 /// `None` for an empty value, which all users share who have logged out.
@@ -163,13 +160,13 @@ mod tests {
     /// Makes a request that `home` answers. Returns its affinity, and the cookies that the visitor gets.
     fn visit(sessions: &Sessions, sent: &str, home: Home, set: &str) -> (Option<Affinity>, Vec<String>) {
         let headers = |name, value: &str| HeaderMap::from_iter([(name, value.parse().unwrap())]);
-        let mut envelope = HeaderMap::new();
+        let mut call = HeaderMap::new();
         let mut reply = if set.is_empty() { HeaderMap::new() } else { headers(header::SET_COOKIE, set) };
-        if let Some(visit) = sessions.begin("shop", false, &headers(header::COOKIE, sent), &mut envelope) {
+        if let Some(visit) = sessions.begin("shop", false, &headers(header::COOKIE, sent), &mut call) {
             sessions.end(visit, home, &mut reply);
         }
         let cookies = reply.get_all(header::SET_COOKIE).iter().map(|it| it.to_str().unwrap().to_owned());
-        (Affinity::read(&envelope), cookies.collect())
+        (Affinity::read(&call), cookies.collect())
     }
 
     #[test]

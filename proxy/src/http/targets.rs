@@ -74,7 +74,7 @@ struct Target {
 
 /// Where a request goes.
 pub(super) struct Found {
-    /// That of its envelope.
+    /// That of its call.
     pub(super) path: Uri,
     /// A pattern of the ward says that it is sent only once.
     pub(super) is_excepted: bool,
@@ -162,8 +162,8 @@ impl Targets {
                 }
             };
         };
-        let (envelope_path, is_named) = target.routes.path(&target.slugs.fold(route));
-        recording.routed(&envelope_path);
+        let (call_path, is_named) = target.routes.path(&target.slugs.fold(route));
+        recording.routed(&call_path);
         if !target.is_running
             && let Some(until) = target.unready_since.and_then(waits)
         {
@@ -173,7 +173,7 @@ impl Targets {
             return Step::Done(Err(gone(service)));
         }
         Step::Done(Ok(Found {
-            path: envelope_path,
+            path: call_path,
             is_excepted: is_excepted(&target.once, path),
             is_sticky: target.is_sticky,
             unnamed: (!is_named).then(|| (service.clone(), route.to_owned())),
@@ -359,7 +359,7 @@ mod tests {
         member
     }
 
-    /// The path of the envelope, or the status of the refusal.
+    /// The path of the call, or the status of the refusal.
     async fn found(targets: &Targets, host: &str) -> String {
         match targets.find(host, &Method::GET, "/", &Recording::default()).await {
             Ok(found) => found.path.to_string(),

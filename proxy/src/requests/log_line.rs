@@ -322,7 +322,7 @@ mod tests {
             .header("user-agent", &b"x\" 200 \\ \t\xff"[..]);
         let request = request.body(Body::empty()).unwrap();
         let head = Head::of(&request, peer.parse().ok(), |it| it.is_loopback(), keeps_queries);
-        let record = Record::new(Target::Http { path: String::new(), envelope: None });
+        let record = Record::new(Target::Http { path: String::new(), call_path: None });
         String::from_utf8(line(format, &record, &head)).unwrap()
     }
 

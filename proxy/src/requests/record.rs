@@ -24,7 +24,7 @@ pub(super) enum Target {
         /// `GET /users/17`.
         path: String,
         /// `None` if no ward was found for it.
-        envelope: Option<PathAndQuery>,
+        call_path: Option<PathAndQuery>,
     },
 }
 
@@ -92,7 +92,7 @@ impl Record {
     pub(super) fn call_path(&self) -> Option<&str> {
         match &self.target {
             Target::Grpc(path) => Some(path),
-            Target::Http { envelope, .. } => envelope.as_ref().map(PathAndQuery::as_str),
+            Target::Http { call_path, .. } => call_path.as_ref().map(PathAndQuery::as_str),
         }
     }
 

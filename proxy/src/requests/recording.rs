@@ -55,7 +55,7 @@ impl Records {
             _ => request.uri().path(),
         };
         let path = [prefix(request.method().as_str(), 16), " ", prefix(shown, MAX_PATH_BYTES)].concat();
-        self.begin(Target::Http { path, envelope: None }, request)
+        self.begin(Target::Http { path, call_path: None }, request)
     }
 
     pub(crate) fn begin_grpc(self: &Arc<Self>, request: &mut Request<Body>) -> Recording {
@@ -125,11 +125,11 @@ impl Recording {
         Some(self.0.clone()?)
     }
 
-    /// An HTTP request has the ward and the route of an envelope with this path.
+    /// An HTTP request has the ward and the route of a call with this path.
     pub(crate) fn routed(&self, path: &Uri) {
         self.note(|record| {
-            if let Target::Http { envelope, .. } = &mut record.target {
-                *envelope = path.path_and_query().cloned();
+            if let Target::Http { call_path, .. } = &mut record.target {
+                *call_path = path.path_and_query().cloned();
             }
         });
     }

@@ -17,19 +17,19 @@ use http_body_util::Full;
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::{
-    io::{AsyncWriteExt as _, copy, sink},
+    io::{AsyncReadExt as _, AsyncWriteExt as _, copy, sink},
     time::{sleep, timeout},
 };
 use tonic::{body::Body, transport::server::TcpConnectInfo};
-use tower::Service;
+use tower::Service as _;
 use wardkeep_proto::{
     hooked_io::Hooked,
     sync::Mutex,
     tls::{Caller, Io},
 };
 
-use self::watched::{Activity, Watcher};
-use crate::{connections::Connection, upgrade::grace_if_retired};
+use self::watched::{Activity, Waited, Watcher};
+use crate::{connections::Connection, streams::Handler, upgrade::grace_if_retired};
 
 /// The largest head of a request. Browsers send up to 4 KiB for each cookie.
 pub const MAX_HEAD_BYTES: usize = 64 << 10;
@@ -43,6 +43,10 @@ const MAX_BUFFER_BYTES: usize = 128 << 10;
 /// How long the rest of an upload is read and dropped after the last reply. Closing with unread bytes resets the connection,
 /// and the caller may lose the reply (RFC 9112, section 9.6).
 const LINGER: Duration = Duration::from_secs(5);
+
+/// The time between two requests. It is longer than that of the usual web servers in front of us (Caddy has 2 minutes), so
+/// that they close first. Otherwise their next request could meet our close.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// When a successor has taken over, a connection gets so long for one more request, whose reply says that it closes. If a busy
 /// connection were closed between two requests, the next one could be on its way, and callers do not send a POST again.
@@ -114,6 +118,10 @@ pub(crate) struct Origin {
 }
 
 impl Origin {
+    fn is_for_visitors(&self) -> bool {
+        matches!(self.audience, Audience::Visitors)
+    }
+
     fn refused_head(&self, status: StatusCode) {
         if let Some(witness) = self.witness.clone() {
             witness.refused_head(self.info.clone(), status);
@@ -122,58 +130,88 @@ impl Origin {
 }
 
 /// Serves until the connection ends. When `goaway` completes, the request in progress is the last one.
-pub(crate) async fn serve<S>(io: Box<dyn Io>, service: S, origin: Origin, goaway: impl Future<Output = ()>)
-where
-    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone + Send + 'static,
-    S::Future: Send + 'static,
-{
-    let connection = origin.connection.clone();
-    // Boxed, so that an upgraded connection does not keep the memory of hyper.
-    if let Some(upgraded) = Box::pin(serve_requests(io, service, origin, goaway)).await {
-        let _calling = connection.call();
-        tokio::select! {
-            () = upgraded => {}
-            _ = connection.has_to_go() => {}
-        }
-    }
-}
-
-/// Returns what goes on with the connection after an upgrade.
-async fn serve_requests<S>(
-    io: Box<dyn Io>,
-    service: S,
+pub(crate) async fn serve(
+    mut io: Box<dyn Io>,
+    service: Handler,
     origin: Origin,
-    goaway: impl Future<Output = ()>,
-) -> Option<BoxFuture<'static, ()>>
-where
-    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone + Send + 'static,
-    S::Future: Send + 'static,
-{
-    let (activity, upgrade) = (Arc::<Activity>::default(), Upgrade::default());
-    // hyper can only shut down a connection whose service is `Unpin`.
-    let (service, origin, activity, upgrade) = (Box::new(service), &origin, &activity, &upgrade);
-    let answer = service_fn(move |request| answer(S::clone(&service), request, origin, activity, upgrade));
-    let mut served = origin
-        .audience
-        .builder()
-        .serve_connection(TokioIo::new(Hooked { io, hook: Watcher(activity.clone()) }), answer);
-    // A web port ends its connections itself.
-    let is_for_visitors = matches!(origin.audience, Audience::Visitors);
-    let leave = pin!(async {
+    goaway: BoxFuture<'static, ()>,
+) {
+    let mut leave = pin!(async {
         tokio::select! {
             () = goaway => if grace_if_retired().is_some() {
                 Box::pin(sleep(LAST_REQUEST)).await;
             },
-            _ = origin.connection.has_to_go(), if is_for_visitors => {}
+            // A web port ends its connections itself.
+            _ = origin.connection.has_to_go(), if origin.is_for_visitors() => {}
         }
-        Event::Leave
     });
-    let timed_out = pin!(activity.timed_out().map(|()| Event::TimedOut));
-    // This task runs for each request and each reply. The set polls these two only when they are woken.
-    let mut events = FuturesUnordered::from_iter([leave.left_future()]);
-    if is_for_visitors {
-        events.push(timed_out.right_future());
+
+    let mut unread = Vec::new();
+    let upgraded = loop {
+        // Boxed, so that a connection that is idle or upgraded does not keep the memory of hyper.
+        match Box::pin(serve_requests(io, unread.into(), service.clone(), &origin, leave.as_mut())).await {
+            Some(Next::Upgraded(upgraded)) => break upgraded,
+            Some(Next::Idle(idle, begun)) => (io, unread) = (idle, begun),
+            None => return,
+        }
+        origin.connection.has_freed_memory();
+        let Some(next) = next_byte(&mut io, leave.as_mut()).await else { return };
+        unread.push(next);
+    };
+
+    let _calling = origin.connection.call();
+    tokio::select! {
+        () = upgraded => {}
+        _ = origin.connection.has_to_go() => {}
     }
+}
+
+/// What becomes of a connection that stays open without hyper.
+enum Next {
+    /// It waits for its next request, of which it may have the first bytes.
+    Idle(Box<dyn Io>, Vec<u8>),
+    Upgraded(BoxFuture<'static, ()>),
+}
+
+/// Waits for the next request. `None` if the connection has ended.
+async fn next_byte(io: &mut Box<dyn Io>, leave: Pin<&mut impl Future<Output = ()>>) -> Option<u8> {
+    let read = async {
+        // TLS may still hold the end of the last reply.
+        io.flush().await?;
+        io.read_u8().await
+    };
+    tokio::select! {
+        biased;
+        read = timeout(IDLE_TIMEOUT, read) => return read.ok()?.ok(),
+        () = leave => {}
+    }
+    let _ = timeout(LINGER, io.shutdown()).await;
+    None
+}
+
+/// `unread` is what has been taken from `io` already. Returns `None` if the connection has ended.
+async fn serve_requests(
+    io: Box<dyn Io>,
+    unread: Bytes,
+    service: Handler,
+    origin: &Origin,
+    leave: Pin<&mut impl Future<Output = ()>>,
+) -> Option<Next> {
+    let (activity, upgrade) = (Arc::<Activity>::default(), Upgrade::default());
+    // hyper wants a service that it need not change.
+    let service = Box::new(Mutex::new(service));
+    let (activity, upgrade) = (&activity, &upgrade);
+    let answer = service_fn(move |request| answer(&mut service.lock(), request, origin, activity, upgrade));
+    let io = TokioIo::new(Hooked { io, hook: Watcher { activity: activity.clone(), unread } });
+    let mut served = origin.audience.builder().serve_connection(io, answer);
+
+    // This task runs for each request and each reply. The set polls these two only when they are woken.
+    let waited = pin!(activity.has_waited().map(Event::Waited));
+    let mut events = FuturesUnordered::from_iter([leave.map(|()| Event::Leave).left_future()]);
+    if origin.is_for_visitors() {
+        events.push(waited.right_future());
+    }
+    let mut is_leaving = false;
     let ended = loop {
         let event = tokio::select! {
             biased;
@@ -181,14 +219,22 @@ where
             Some(event) = events.next() => event,
         };
         match event {
-            Event::Leave => Pin::new(&mut served).graceful_shutdown(),
-            Event::TimedOut => return None,
+            Event::Leave => {
+                is_leaving = true;
+                Pin::new(&mut served).graceful_shutdown();
+            }
+            Event::Waited(Waited::ForRequest) if !is_leaving => {
+                let http1::Parts { io, read_buf, .. } = served.into_parts();
+                return Some(Next::Idle(io.into_inner().io, read_buf.to_vec()));
+            }
+            Event::Waited(_) => return None,
         }
     };
+
     let http1::Parts { io, read_buf, .. } = served.into_parts();
     let mut io = io.into_inner().io;
     match (ended, upgrade.replace(None)) {
-        (Ok(()), Some(then)) => return Some(then(io, Bytes::copy_from_slice(&read_buf))),
+        (Ok(()), Some(then)) => return Some(Next::Upgraded(then(io, Bytes::copy_from_slice(&read_buf)))),
         // hyper has answered a head that it cannot read.
         (Err(error), _) if error.is_parse_too_large() => {
             origin.refused_head(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE);
@@ -214,27 +260,23 @@ where
 
 enum Event {
     Leave,
-    TimedOut,
+    Waited(Waited),
 }
 
-fn answer<S>(
-    mut service: S,
+fn answer<'a>(
+    service: &mut Handler,
     request: Request<Incoming>,
     origin: &Origin,
     activity: &Arc<Activity>,
-    upgrade: &Upgrade,
-) -> BoxFuture<'static, Result<Response<Body>, Infallible>>
-where
-    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
-    S::Future: Send + 'static,
-{
+    upgrade: &'a Upgrade,
+) -> impl Future<Output = Result<Response<Body>, Infallible>> + use<'a> {
     let is_ambiguous =
         request.headers().contains_key(header::TRANSFER_ENCODING) && activity.head_has_length();
     let exchange = activity.begin(origin.connection.call());
     let mut request = request.map(|body| activity.watch(body));
     if is_ambiguous {
         origin.refused_head(StatusCode::BAD_REQUEST);
-        return ready(Ok(ambiguous())).boxed();
+        return ready(Ok(ambiguous())).left_future();
     }
     let extensions = request.extensions_mut();
     extensions.insert(origin.connection.peer());
@@ -244,16 +286,15 @@ where
     if let Some(caller) = &origin.caller {
         extensions.insert(caller.clone());
     }
-    let (reply, upgrade) = (service.call(request), upgrade.clone());
-    Box::pin(async move {
-        let mut reply = reply.await?;
+    let reply = service.call(request).map(move |Ok(mut reply)| {
         if let Some(asked) = reply.extensions_mut().remove::<Upgrade>() {
             upgrade.replace(asked.replace(None));
         } else if grace_if_retired().is_some() {
             reply.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         Ok(reply.map(|body| exchange.until_end_of(body)))
-    })
+    });
+    reply.right_future()
 }
 
 /// RFC 9112, section 6.1. A server in front of us may have seen another end of this request.
@@ -264,4 +305,80 @@ fn ambiguous() -> Response<Body> {
     reply.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
     reply.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     reply
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use tokio::{
+        io::{DuplexStream, duplex},
+        time::Instant,
+    };
+
+    use super::*;
+    use crate::{connections::Connections, peer::Peer};
+
+    /// Serves one connection, on which each reply is the path of its request, while `caller` runs.
+    async fn with_connection(goaway: BoxFuture<'static, ()>, caller: impl AsyncFnOnce(DuplexStream)) {
+        let place = Connections::new(1).admit(Peer::User(0)).await.unwrap();
+        let origin = Origin {
+            info: None,
+            connection: place.connection(),
+            caller: None,
+            witness: None,
+            audience: Audience::Visitors,
+        };
+        let echo = tower::service_fn(|request: Request<Body>| {
+            ready(Ok(Response::new(Body::new(Full::from(format!("{}\n", request.uri().path()))))))
+        });
+        let (ours, theirs) = duplex(1 << 20);
+        tokio::join!(serve(Box::new(ours), Handler::new(echo), origin, goaway), caller(theirs));
+    }
+
+    async fn ask(io: &mut DuplexStream, path: &str) {
+        io.write_all(format!("GET {path} HTTP/1.1\r\nHost: a\r\n\r\n").as_bytes()).await.unwrap();
+        let mut reply = Vec::new();
+        while !reply.ends_with(format!("\r\n\r\n{path}\n").as_bytes()) {
+            reply.push(io.read_u8().await.unwrap());
+        }
+        assert!(reply.starts_with(b"HTTP/1.1 200"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_takes_requests_after_any_pause_until_its_idle_time_is_over() {
+        with_connection(pending().boxed(), async |mut io| {
+            for seconds in [0, 1, 2, 3, 4, 5, 6, 170] {
+                sleep(Duration::from_secs(seconds)).await;
+                ask(&mut io, &format!("/after/{seconds}")).await;
+            }
+            let idle_since = Instant::now();
+            io.read_u8().await.unwrap_err();
+            assert!((180..=184).contains(&idle_since.elapsed().as_secs()));
+        })
+        .await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_head_that_begins_on_an_idle_connection_has_the_usual_time() {
+        with_connection(pending().boxed(), async |mut io| {
+            sleep(Duration::from_secs(60)).await;
+            io.write_all(b"G").await.unwrap();
+            let begun = Instant::now();
+            io.read_u8().await.unwrap_err();
+            assert_eq!(begun.elapsed().as_secs(), 12);
+        })
+        .await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_idle_connection_is_closed_when_its_server_stops() {
+        let begun = Instant::now();
+        with_connection(sleep(Duration::from_secs(60)).boxed(), async |mut io| {
+            ask(&mut io, "/").await;
+            io.read_u8().await.unwrap_err();
+            assert_eq!(begun.elapsed().as_secs(), 60);
+        })
+        .await;
+    }
 }

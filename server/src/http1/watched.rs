@@ -20,7 +20,7 @@ use wardkeep_proto::{
     tls::Io,
 };
 
-use super::MAX_HEAD_BYTES;
+use super::{IDLE_TIMEOUT, MAX_HEAD_BYTES};
 use crate::connections::Calling;
 
 /// The time from the first byte of a head to its last.
@@ -29,15 +29,20 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time in which a caller has to send or take some of a body. nginx has the same.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The time between two requests. It is longer than that of the usual web servers in front of us (Caddy has 2 minutes), so
-/// that they close first. Otherwise their next request could meet our close.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(180);
-
 /// Waits are counted in steps, so that a request needs no timer.
 const STEP: Duration = Duration::from_secs(2);
 
 /// More memory for heads is given back after the request.
 const USUAL_HEAD_BYTES: usize = 4 << 10;
+
+/// Why hyper is to let go of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Waited {
+    /// It is idle, and need not keep its buffers.
+    ForRequest,
+    /// Its caller has taken too long.
+    TooLong,
+}
 
 #[derive(Default)]
 struct State {
@@ -53,13 +58,17 @@ struct State {
 
 impl State {
     /// `None` while it is not the caller's turn.
-    fn limit(&self) -> Option<Duration> {
+    fn limit(&self) -> Option<(Duration, Waited)> {
         if self.waits_for_body || self.waits_to_write {
-            Some(BODY_TIMEOUT)
+            Some((BODY_TIMEOUT, Waited::TooLong))
         } else if self.is_in_request {
             None
+        } else if !self.head.is_empty() {
+            Some((HEAD_TIMEOUT, Waited::TooLong))
+        } else if self.has_unread_body {
+            Some((IDLE_TIMEOUT, Waited::TooLong))
         } else {
-            Some(if self.head.is_empty() { IDLE_TIMEOUT } else { HEAD_TIMEOUT })
+            Some((STEP, Waited::ForRequest))
         }
     }
 
@@ -82,14 +91,14 @@ impl Activity {
         self.0.lock()
     }
 
-    /// Completes when the caller has taken too long.
-    pub(super) async fn timed_out(&self) {
+    /// Completes when the caller has done nothing for a while.
+    pub(super) async fn has_waited(&self) -> Waited {
         loop {
             sleep(STEP).await;
             let mut state = self.state();
-            let Some(limit) = state.limit() else { continue };
+            let Some((limit, waited)) = state.limit() else { continue };
             if state.waited >= limit {
-                return;
+                return waited;
             }
             state.waited += STEP;
         }
@@ -189,19 +198,27 @@ impl Drop for Upload {
 }
 
 /// Tells the [`Activity`] of a connection what happens.
-pub(super) struct Watcher(pub(super) Arc<Activity>);
+pub(super) struct Watcher {
+    pub(super) activity: Arc<Activity>,
+    /// What has been taken from the connection while hyper did not have it.
+    pub(super) unread: Bytes,
+}
 
 impl Hook for Watcher {
     fn read(&mut self, io: Pin<&mut dyn Io>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Polled<()> {
         let before = buf.filled().len();
-        ready!(io.poll_read(cx, buf))?;
-        self.0.state().received(&buf.filled()[before..]);
+        if self.unread.is_empty() {
+            ready!(io.poll_read(cx, buf))?;
+        } else {
+            buf.put_slice(&self.unread.split_to(self.unread.len().min(buf.remaining())));
+        }
+        self.activity.state().received(&buf.filled()[before..]);
         Poll::Ready(Ok(()))
     }
 
     fn write(&mut self, _size: usize, write: impl FnOnce() -> Polled<usize>) -> Polled<usize> {
         let written = write();
-        let mut state = self.0.state();
+        let mut state = self.activity.state();
         state.waits_to_write = written.is_pending();
         if written.is_ready() {
             state.waited = Duration::ZERO;
@@ -217,7 +234,7 @@ mod tests {
     use super::*;
 
     /// How long the connection lasts if `each_second` happens.
-    async fn lasts(state: State, each_second: &[u8]) -> Option<u64> {
+    async fn lasts(state: State, each_second: &[u8]) -> Option<(u64, Waited)> {
         let (activity, begun) = (Activity(Mutex::new(state)), Instant::now());
         let drip = async {
             while !each_second.is_empty() {
@@ -228,20 +245,33 @@ mod tests {
         };
         let ended = async {
             tokio::select! {
-                () = activity.timed_out() => {}
-                () = drip => {}
+                waited = activity.has_waited() => waited,
+                never = drip => never,
             }
         };
-        timeout(Duration::from_secs(1_000), ended).await.ok().map(|()| begun.elapsed().as_secs())
+        timeout(Duration::from_secs(1_000), ended)
+            .await
+            .ok()
+            .map(|waited| (begun.elapsed().as_secs(), waited))
     }
 
     #[tokio::test(start_paused = true)]
     async fn each_wait_for_the_caller_has_a_limit() {
         let in_request = || State { is_in_request: true, ..State::default() };
-        assert_eq!(lasts(State::default(), b"").await, Some(182));
-        assert_eq!(lasts(State::default(), b"G").await, Some(12));
-        assert_eq!(lasts(State { waits_for_body: true, ..in_request() }, b"").await, Some(62));
-        assert_eq!(lasts(State { waits_to_write: true, ..in_request() }, b"").await, Some(62));
+        assert_eq!(lasts(State::default(), b"").await, Some((4, Waited::ForRequest)));
+        assert_eq!(
+            lasts(State { has_unread_body: true, ..State::default() }, b"").await,
+            Some((182, Waited::TooLong))
+        );
+        assert_eq!(lasts(State::default(), b"G").await, Some((12, Waited::TooLong)));
+        assert_eq!(
+            lasts(State { waits_for_body: true, ..in_request() }, b"").await,
+            Some((62, Waited::TooLong))
+        );
+        assert_eq!(
+            lasts(State { waits_to_write: true, ..in_request() }, b"").await,
+            Some((62, Waited::TooLong))
+        );
         assert_eq!(lasts(State { waits_for_body: true, ..in_request() }, b"x").await, None);
         assert_eq!(lasts(in_request(), b"").await, None);
     }

@@ -105,6 +105,12 @@ impl State {
 /// Counts a request as waiting until it is dropped.
 pub(super) struct Waiting<'a>(&'a Health);
 
+impl Waiting<'_> {
+    pub(super) fn answered(self) {
+        self.0.answered();
+    }
+}
+
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         self.0.state().waiting -= 1;
@@ -126,7 +132,7 @@ impl Health {
         Waiting(self)
     }
 
-    pub(super) fn answered(&self) {
+    fn answered(&self) {
         let mut state = self.state();
         state.has_answered = true;
         state.note_reaction(Instant::now());
@@ -249,7 +255,7 @@ impl Upstream {
             connection.send(request).await.map_err(|failed| failed.into_error())?;
         let (head, body) = reply.into_parts();
         let (most, patience) = MAX_BODY;
-        let _ = timeout(patience, Limited::new(body, most).collect()).await;
+        let _ = timeout(patience, connection.drive(Limited::new(body, most).collect())).await;
         Ok(head)
     }
 }

@@ -1,8 +1,9 @@
 //! Sends HTTP requests to one server: a copy of a ward, or a member of a proxy.
 //!
-//! A [`Request`] comes out of its envelope here, and `reply` puts the answer into one. `pool` has the connections, and
+//! `request` makes what hyper sends, and `reply` reads the answer. `pool` has the connections, `driver` does their I/O, and
 //! `health` checks the server.
 
+mod driver;
 mod health;
 mod pool;
 mod reply;
@@ -12,8 +13,8 @@ mod single;
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
-use http::{Response, StatusCode, Uri};
-use tokio::{sync::Notify, time::timeout};
+use http::{Response, Uri};
+use hyper::{body::Incoming, client::conn::TrySendError};
 use tonic::{Status, body::Body};
 use tower::BoxError;
 use wardkeep_proto::tls::Io;
@@ -21,16 +22,13 @@ use wardkeep_proto::tls::Io;
 use self::{
     health::Health,
     pool::{Connection, Pool, Reuse},
+    request::Upload,
 };
 pub use self::{
     health::{PROBE_IS_REDIRECTED, Unwell, parse_probe},
-    reply::Subscription,
     request::Request,
     single::send_single,
 };
-
-/// If a server has not said `100 Continue` after this time, the caller is asked for the body anyway. curl waits as long.
-const CONTINUE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Opens a connection to the server, within a time limit.
 pub type Connect = Arc<dyn Fn() -> BoxFuture<'static, Result<Box<dyn Io>, BoxError>> + Send + Sync>;
@@ -102,102 +100,83 @@ impl Upstream {
         self.pool.close();
     }
 
-    /// Sends a request, and returns the envelope of the reply. Dropping either cancels the request. `on_resend` is called if a safe
+    /// Sends a request, and returns the reply to its call. Dropping either cancels the request. `on_resend` is called if a safe
     /// request is lost with a connection that had been idle, and is sent again.
     ///
     /// # Errors
     /// Fails if there is no reply. [`Request::can_be_sent`] says whether another server can get the request.
     pub async fn send(
-        self: &Arc<Self>,
-        request: &mut Request,
+        &self,
+        request: &mut Request<'_>,
         on_resend: &(dyn Fn() + Sync),
     ) -> Result<Response<Body>, Failure> {
         let reuse = if self.may_resend(request) { Reuse::Idle } else { Reuse::JustUsed };
-        let connection = self.connection(request.is_upgrade, reuse).await?;
-        if request.expects_continue {
-            return Box::pin(self.clone().send_after_continue(connection, request.take())).await;
-        }
-        self.exchange(connection, request, None, on_resend).await
+        let mut connection = self.connection(request, reuse).await?;
+        let message = request.for_hyper(connection.is_http2()).map_err(Failure::BadRequest)?;
+
+        let waiting = self.health.asked(message.headers());
+        let reply = match connection.send(message).await {
+            Ok(reply) => reply,
+            Err(failed) => Box::pin(self.send_again(&mut connection, request, failed, on_resend)).await?,
+        };
+        waiting.answered();
+        reply::read(reply, connection, request).await
     }
 
-    fn may_resend(&self, request: &Request) -> bool {
+    fn may_resend(&self, request: &Request<'_>) -> bool {
         request.is_safe && !self.settings.never_resends
     }
 
-    async fn connection(&self, is_upgrade: bool, reuse: Reuse) -> Result<Connection, Failure> {
-        let is_http2 = self.settings.is_http2 && !is_upgrade;
-        let connection = if is_http2 { self.pool.http2().await } else { self.pool.http1(reuse).await };
-        connection.map_err(Failure::Unsent)
-    }
-
-    /// Sends the head, and lets the server decide whether it wants the body (RFC 9110, section 10.1.1).
-    async fn send_after_continue(
-        self: Arc<Self>,
-        connection: Connection,
-        mut request: Request,
-    ) -> Result<Response<Body>, Failure> {
-        // hyper does not pass on the interim replies of HTTP/2.
-        let patience = if self.settings.is_http2 { Duration::ZERO } else { CONTINUE_TIMEOUT };
-        let wants_body = Arc::new(Notify::new());
-        let notified = wants_body.clone();
-        let mut reply =
-            Box::pin(async move { self.exchange(connection, &mut request, Some(notified), &|| ()).await });
-        tokio::select! {
-            biased;
-            reply = &mut reply => reply,
-            _ = timeout(patience, wants_body.notified()) => Ok(reply::after_continue(reply)),
-        }
-    }
-
-    /// `wants_body` is notified at `100 Continue`.
-    async fn exchange(
+    fn connection(
         &self,
-        mut connection: Connection,
-        request: &mut Request,
-        wants_body: Option<Arc<Notify>>,
-        on_resend: &(dyn Fn() + Sync),
-    ) -> Result<Response<Body>, Failure> {
-        let mut message = request.message(connection.is_http2()).map_err(Failure::BadRequest)?;
-        if let Some(wants_body) = wants_body {
-            hyper::ext::on_informational(&mut message, move |interim| {
-                if interim.status() == StatusCode::CONTINUE {
-                    wants_body.notify_one();
-                }
-            });
+        request: &Request<'_>,
+        reuse: Reuse,
+    ) -> impl Future<Output = Result<Connection, Failure>> + use<'_> {
+        let is_http2 = self.settings.is_http2 && !request.message.is_upgrade();
+        async move {
+            let connection =
+                if is_http2 { Box::pin(self.pool.http2()).await } else { self.pool.http1(reuse).await };
+            connection.map_err(Failure::Unsent)
         }
-        let waiting = self.health.asked(message.headers());
+    }
+
+    /// A request has `failed` on this connection. The server may just have closed that, because it thought it idle.
+    async fn send_again(
+        &self,
+        connection: &mut Connection,
+        request: &mut Request<'_>,
+        mut failed: TrySendError<http::Request<Upload>>,
+        on_resend: &(dyn Fn() + Sync),
+    ) -> Result<Response<Incoming>, Failure> {
         let mut is_lost = false;
-        let reply = loop {
-            let (error, unsent) = match connection.send(message).await {
-                Ok(reply) => break reply,
-                Err(mut failed) => {
-                    let unsent = failed.take_message();
-                    (failed.into_error(), unsent)
-                }
-            };
+        loop {
+            let unsent = failed.take_message();
+            let error = failed.into_error();
             is_lost |= unsent.is_none();
-            // The server may just have closed a connection that it thought idle.
+
             let goes_on = connection.is_reused && !error.is_parse();
-            message = match unsent {
+            let message = match unsent {
                 Some(message) if goes_on => message,
                 None if goes_on && self.may_resend(request) => {
-                    request.message(connection.is_http2()).map_err(Failure::BadRequest)?
+                    request.for_hyper(connection.is_http2()).map_err(Failure::BadRequest)?
                 }
                 _ if is_lost => return Err(error.into()),
                 _ => return Err(Failure::Unsent(error.into())),
             };
-            connection = match Box::pin(self.connection(request.is_upgrade, Reuse::Never)).await {
+            *connection = match self.connection(request, Reuse::Never).await {
                 Ok(fresh) => fresh,
                 // The server has died, perhaps of this request.
                 Err(_) if is_lost => return Err(error.into()),
                 Err(unsent) => return Err(unsent),
             };
+
             if is_lost {
                 on_resend();
             }
-        };
-        self.health.answered();
-        drop(waiting);
-        reply::envelope(reply, connection, request).await
+            failed = match connection.send(message).await {
+                Ok(reply) => return Ok(reply),
+                Err(failed) => failed,
+            };
+        }
     }
 }

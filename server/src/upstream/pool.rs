@@ -3,9 +3,15 @@
 //! A server may close an idle connection just when a request is on its way. Then nobody knows whether it was carried out. A safe
 //! request is simply sent again. Any other takes a connection that was used a moment ago, or a new one.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    future::poll_fn,
+    pin::pin,
+    sync::Arc,
+    task::{Context, Poll, Waker},
+    time::Duration,
+};
 
-use futures_util::FutureExt as _;
+use futures_util::{FutureExt as _, future::BoxFuture};
 use http::{Request, Response};
 use hyper::{
     body::Incoming,
@@ -24,7 +30,7 @@ use wardkeep_proto::{
     tls::Io,
 };
 
-use super::{Connect, request::Upload};
+use super::{Connect, driver::Driver, request::Upload};
 
 /// No server closes a connection for being idle this long.
 const JUST_USED: Duration = Duration::from_millis(20);
@@ -49,29 +55,33 @@ pub(super) struct Pool {
     connect: Connect,
     /// The latest is last.
     idle: Mutex<Vec<Idle>>,
-    /// All requests of HTTP/2 share it.
-    shared: tokio::sync::Mutex<Option<(http2::SendRequest<Upload>, Arc<Driver>)>>,
+    /// The requests of HTTP/2 share one for each runtime.
+    shared: tokio::sync::Mutex<Vec<Http2>>,
     closed: CancellationToken,
 }
 
-/// The task that does the I/O of a connection. The connection is closed when this is dropped.
-type Driver = AbortOnDropHandle<Option<()>>;
-
 struct Http1 {
     sender: http1::SendRequest<Upload>,
-    /// The one on which it runs. A request from another would wake a second thread.
+    driver: Driver,
+    /// The one that watches its socket. A request from another would wake a second thread.
     runtime: runtime::Id,
-    _driver: Driver,
+}
+
+#[derive(Clone)]
+struct Http2 {
+    sender: http2::SendRequest<Upload>,
+    _task: Arc<AbortOnDropHandle<()>>,
+    runtime: runtime::Id,
 }
 
 struct Idle {
-    connection: Http1,
+    connection: Box<Http1>,
     since: Instant,
 }
 
 enum Sender {
-    Http1(Http1, Arc<Pool>),
-    Http2(http2::SendRequest<Upload>, #[expect(dead_code, reason = "it is only dropped")] Arc<Driver>),
+    Http1(Box<Http1>, Arc<Pool>),
+    Http2(Box<Http2>),
 }
 
 /// A connection for one request.
@@ -93,7 +103,7 @@ impl Pool {
 
     /// Closes the connections that have been idle for so long.
     pub(super) fn close_idle(&self, age: Duration) {
-        self.idle.lock().retain(|idle| idle.since.elapsed() < age && !idle.connection.sender.is_closed());
+        self.idle.lock().retain(|idle| idle.since.elapsed() < age);
     }
 
     /// Opens a connection, and speaks nothing on it.
@@ -101,10 +111,9 @@ impl Pool {
         (self.connect)().await
     }
 
-    fn drive(&self, connection: impl Future + Send + 'static) -> Driver {
+    fn until_closed(&self, connection: impl Future + Send + 'static) -> BoxFuture<'static, ()> {
         // Its errors are those of its requests. Each poll locks the token, so threads must not share one.
-        let running = self.closed.child_token().run_until_cancelled_owned(connection.map(drop));
-        AbortOnDropHandle::new(Handle::current().spawn(running))
+        Box::pin(self.closed.child_token().run_until_cancelled_owned(connection.map(drop)).map(drop))
     }
 
     pub(super) async fn http1(self: &Arc<Self>, reuse: Reuse) -> Result<Connection, BoxError> {
@@ -117,19 +126,23 @@ impl Pool {
         Ok(Connection { sender: Sender::Http1(connection, self.clone()), is_reused })
     }
 
-    fn take_idle(&self, reuse: Reuse) -> Option<Http1> {
+    fn take_idle(&self, reuse: Reuse) -> Option<Box<Http1>> {
         let max_age = match reuse {
             Reuse::Idle => MAX_IDLE_TIME,
             Reuse::JustUsed => JUST_USED,
             Reuse::Never => return None,
         };
         let (here, mut idle) = (Handle::current().id(), self.idle.lock());
-        let latest =
-            idle.iter().rposition(|it| it.connection.runtime == here && it.connection.sender.is_ready())?;
-        (idle[latest].since.elapsed() < max_age).then(|| idle.remove(latest).connection)
+        let latest = idle.iter().rposition(|it| it.connection.runtime == here)?;
+        let age = idle[latest].since.elapsed();
+        if age >= MAX_IDLE_TIME {
+            // The earlier ones are even older.
+            idle.drain(..=latest);
+        }
+        (age < max_age).then(|| idle.remove(latest).connection)
     }
 
-    async fn open_http1(&self) -> Result<Http1, BoxError> {
+    async fn open_http1(&self) -> Result<Box<Http1>, BoxError> {
         let socket = TokioIo::new(Hooked { io: self.open().await?, hook: IgnoreClosed });
         let mut builder = http1::Builder::new();
         builder.title_case_headers(true).max_buf_size(MAX_BUFFER_BYTES);
@@ -140,26 +153,31 @@ impl Pool {
         // A program that prints a stray line among its headers still gets its page through, as with nginx.
         builder.ignore_invalid_headers_in_responses(true);
         let (sender, connection) = builder.handshake(socket).await?;
-        Ok(Http1 { sender, runtime: Handle::current().id(), _driver: self.drive(connection.with_upgrades()) })
+        let driver = Driver::new(self.until_closed(connection.with_upgrades()));
+        Ok(Box::new(Http1 { sender, driver, runtime: Handle::current().id() }))
     }
 
     pub(super) async fn http2(&self) -> Result<Connection, BoxError> {
+        let here = Handle::current().id();
         let mut shared = self.shared.lock().await;
-        if let Some((sender, driver)) = shared.clone().filter(|(sender, _)| !sender.is_closed()) {
-            return Ok(Connection { sender: Sender::Http2(sender, driver), is_reused: true });
+        shared.retain(|it| !it.sender.is_closed());
+        if let Some(open) = shared.iter().find(|it| it.runtime == here) {
+            return Ok(Connection { sender: Sender::Http2(Box::new(open.clone())), is_reused: true });
         }
-        let (sender, driver) = Box::pin(self.open_http2()).await?;
-        *shared = Some((sender.clone(), driver.clone()));
-        Ok(Connection { sender: Sender::Http2(sender, driver), is_reused: false })
+        let new = self.open_http2().await?;
+        shared.push(new.clone());
+        Ok(Connection { sender: Sender::Http2(Box::new(new)), is_reused: false })
     }
 
-    async fn open_http2(&self) -> Result<(http2::SendRequest<Upload>, Arc<Driver>), BoxError> {
+    async fn open_http2(&self) -> Result<Http2, BoxError> {
         let mut builder = http2::Builder::new(TokioExecutor::new());
         // Replies that nobody reads must leave room for the others.
         builder.initial_stream_window_size(1 << 20).initial_connection_window_size(1 << 30);
         builder.max_header_list_size(MAX_BUFFER_BYTES as u32);
         let (sender, connection) = builder.handshake(TokioIo::new(self.open().await?)).await?;
-        Ok((sender, Arc::new(self.drive(connection))))
+        let runtime = Handle::current();
+        let task = AbortOnDropHandle::new(runtime.spawn(self.until_closed(connection)));
+        Ok(Http2 { sender, _task: Arc::new(task), runtime: runtime.id() })
     }
 }
 
@@ -173,17 +191,51 @@ impl Connection {
         &mut self,
         request: Request<Upload>,
     ) -> impl Future<Output = Result<Response<Incoming>, TrySendError<Request<Upload>>>> {
-        match &mut self.sender {
+        let reply = match &mut self.sender {
             Sender::Http1(connection, _) => connection.sender.try_send_request(request).left_future(),
-            Sender::Http2(sender, _) => sender.try_send_request(request).right_future(),
+            Sender::Http2(connection) => connection.sender.try_send_request(request).right_future(),
+        };
+        self.drive(reply)
+    }
+
+    /// Waits for something that the connection brings.
+    pub(super) async fn drive<F: Future>(&mut self, awaited: F) -> F::Output {
+        let mut awaited = pin!(awaited);
+        poll_fn(|cx| self.poll(cx, |cx| awaited.as_mut().poll(cx))).await
+    }
+
+    /// See [`Driver::poll`].
+    pub(super) fn poll<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        mut awaited: impl FnMut(&mut Context<'_>) -> Poll<T>,
+    ) -> Poll<T> {
+        match &mut self.sender {
+            Sender::Http1(connection, _) => connection.driver.poll(cx, awaited),
+            Sender::Http2(_) => awaited(cx),
+        }
+    }
+
+    /// See [`Driver::detach`]. The connection takes no other request.
+    pub(super) fn detach(&mut self) {
+        if let Sender::Http1(connection, _) = &mut self.sender {
+            connection.driver.detach();
         }
     }
 
     /// Keeps the connection for another request.
     pub(super) fn give_back(self) {
-        let Sender::Http1(connection, pool) = self.sender else { return };
+        let Sender::Http1(mut connection, pool) = self.sender else { return };
+        if !connection.sender.is_ready() {
+            // hyper has yet to see that the reply has been read.
+            let Http1 { sender, driver, .. } = &mut *connection;
+            _ = driver.poll(&mut Context::from_waker(Waker::noop()), |cx| sender.poll_ready(cx));
+        }
         let mut idle = pool.idle.lock();
-        if idle.len() < MAX_IDLE_CONNECTIONS && !connection.sender.is_closed() {
+        if idle.len() < MAX_IDLE_CONNECTIONS
+            && connection.driver.is_reusable()
+            && connection.sender.is_ready()
+        {
             idle.push(Idle { connection, since: Instant::now() });
         }
     }

@@ -1,32 +1,26 @@
-//! Puts the reply of a server into an envelope.
+//! Reads the reply of a server.
 
 use std::{
-    future::ready,
     pin::Pin,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
     time::Duration,
 };
 
 use bytes::Bytes;
-use futures_util::{StreamExt as _, TryFutureExt as _, stream};
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use http_body::{Body as HttpBody, Frame};
-use http_body_util::{BodyExt as _, BodyStream, StreamBody};
+use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Status, body::Body};
 use wardkeep_proto::{
-    headers::HTTP_STATUS,
     hooked_io::{Hooked, IgnoreClosed},
     protocol::http::{
-        envelope::{Part, write_fields},
-        has_item, items, remove_hop_by_hop, write_ending,
+        has_item, items,
+        message::{Begun, HttpReply, append},
+        remove_hop_by_hop, write_failure,
     },
 };
 
@@ -42,54 +36,75 @@ const HELD_FOR: Duration = Duration::from_millis(250);
 /// The same for a reply without a length, which may be a stream.
 const STREAM_HELD_FOR: Duration = Duration::from_millis(20);
 
-/// An extension of an envelope whose reply may never end: server-sent events, or a connection after an upgrade.
-#[derive(Clone, Copy, Debug)]
-pub struct Subscription;
+/// Chunks that have arrived together are joined until they have this size. Each frame costs a write, and a TLS record has as much.
+const GATHERED_BYTES: usize = 16 << 10;
 
-pub(super) async fn envelope(
+/// Makes the reply to a call from that of the server.
+pub(super) async fn read(
     mut reply: Response<Incoming>,
-    connection: Connection,
-    request: &mut Request,
+    mut connection: Connection,
+    request: &mut Request<'_>,
 ) -> Result<Response<Body>, Failure> {
-    let status = reply.status();
-    let mut envelope = Response::new(Body::empty());
-    write_ending(envelope.headers_mut(), status, reply.headers(), || request.route());
-    if status == StatusCode::SWITCHING_PROTOCOLS {
-        *envelope.body_mut() = Box::pin(upgrade(reply, connection, request)).await?;
-        envelope.extensions_mut().insert(Subscription);
-        return Ok(envelope);
-    }
-    let headers = reply.headers_mut();
+    let mut head = HttpReply { status: reply.status(), ..HttpReply::default() };
+    head.headers = std::mem::take(reply.headers_mut());
+    let body = if head.status == StatusCode::SWITCHING_PROTOCOLS {
+        head.is_subscription = true;
+        remove_hop_by_hop_except_upgrade(&mut head.headers);
+        Box::pin(upgrade(reply, connection, request)).await?
+    } else {
+        // The server may read on while the caller takes nothing of the reply.
+        if request.is_being_sent() {
+            connection.detach();
+        }
+        let stays_open = mend_head(&mut head)? && !request.message.is_upgrade();
+        head.is_subscription = is_event_stream(&head.headers);
+        let body = Download {
+            body: reply.into_body(),
+            connection: Some(connection),
+            next: None,
+            stays_open,
+            has_ended: false,
+        };
+        hold_back(body, head.is_subscription).await?
+    };
+
+    let mut reply = Response::new(body);
+    write_failure(reply.headers_mut(), &head, || request.route());
+    reply.extensions_mut().insert(head);
+    Ok(reply)
+}
+
+/// Removes what is about the connection. Returns whether that can take another request.
+fn mend_head(HttpReply { status, headers, .. }: &mut HttpReply) -> Result<bool, Failure> {
     // hyper only takes off `chunked`. The caller could not know of another encoding.
     if items(headers, &header::TRANSFER_ENCODING).any(|it| !it.eq_ignore_ascii_case(b"chunked")) {
         return Err(Failure::BadReply("its Transfer-Encoding is not just chunked".to_owned()));
     }
-    let may_have_stray_body = mend_length(status, headers);
-    let stays_open =
-        !request.is_upgrade && !may_have_stray_body && !has_item(headers, &header::CONNECTION, "close");
-    if status == StatusCode::UPGRADE_REQUIRED {
+    let may_have_stray_body = mend_length(*status, headers);
+    let is_closing = has_item(headers, &header::CONNECTION, "close");
+    if *status == StatusCode::UPGRADE_REQUIRED {
         remove_hop_by_hop_except_upgrade(headers);
     } else {
         remove_hop_by_hop(headers);
     }
-    let mut first =
-        Part { status: status.as_u16().into(), headers: write_fields(headers), ..Part::default() };
-    let is_events = is_event_stream(headers);
-    let body = reply.into_body();
-    let (limit, patience) = match body.size_hint().exact() {
-        _ if is_events => (0, Duration::ZERO),
-        Some(length) if length > MAX_HELD_BYTES as u64 => (0, Duration::ZERO),
-        Some(_) => (MAX_HELD_BYTES, HELD_FOR),
-        None => (MAX_HELD_BYTES, STREAM_HELD_FOR),
+    Ok(!may_have_stray_body && !is_closing)
+}
+
+/// Waits a moment for a short body to be complete.
+async fn hold_back(body: Download, is_events: bool) -> Result<Body, Failure> {
+    let patience = match body.body.size_hint().exact() {
+        _ if is_events => None,
+        Some(length) => (length <= MAX_HELD_BYTES as u64).then_some(HELD_FOR),
+        None => Some(STREAM_HELD_FOR),
     };
-    let is_uploaded = request.is_uploaded.take();
-    let mut body = Download { body, connection: Some(connection), is_uploaded, stays_open, has_ended: false };
-    first.fill(&mut body, limit, patience).await.map_err(|error| Failure::Closed(Some(error)))?;
-    if is_events {
-        envelope.extensions_mut().insert(Subscription);
+    let mut body = Begun::new(body);
+    if let Some(patience) = patience {
+        body.fill(MAX_HELD_BYTES, patience).await.map_err(|error| Failure::Closed(Some(error)))?;
     }
-    *envelope.body_mut() = first.followed_by(body, |error| Status::unavailable(error.to_string()));
-    Ok(envelope)
+    if body.is_whole() {
+        return Ok(Body::new(Full::new(body.data)));
+    }
+    Ok(Body::new(body.map_err(|error| Status::unavailable(error.to_string()))))
 }
 
 /// Leaves one `Content-Length` at most, and none in a 204, as clients of HTTP/2 demand. Returns whether a 204 has announced a body.
@@ -118,82 +133,143 @@ fn is_event_stream(headers: &HeaderMap) -> bool {
     start.is_some_and(|start: &[u8; 17]| start.eq_ignore_ascii_case(b"text/event-stream"))
 }
 
-/// The envelope of a request whose body is wanted. It says `100 Continue`, and then what the server has replied.
-pub(super) fn after_continue(
-    reply: impl Future<Output = Result<Response<Body>, Failure>> + Send + 'static,
-) -> Response<Body> {
-    let go_on = Part { status: StatusCode::CONTINUE.as_u16().into(), ..Part::default() };
-    let frames = reply.map_err(|failure| Status::unavailable(failure.to_string())).map_ok(|reply| {
-        let (head, body) = reply.into_parts();
-        BodyStream::new(body).chain(stream::once(ready(Ok(Frame::trailers(head.headers)))))
-    });
-    let frames = stream::once(ready(Ok(Frame::data(go_on.framed())))).chain(frames.try_flatten_stream());
-    let mut envelope = Response::new(Body::new(StreamBody::new(frames)));
-    envelope.headers_mut().insert(HTTP_STATUS, HeaderValue::from_static("100"));
-    envelope
-}
-
-/// Connects the envelopes of the request and the reply to the server's connection.
+/// Connects the bodies of the call and its reply to the server's connection.
 async fn upgrade(
     mut reply: Response<Incoming>,
-    connection: Connection,
-    request: &mut Request,
+    mut connection: Connection,
+    request: &mut Request<'_>,
 ) -> Result<Body, Failure> {
-    if !request.is_upgrade {
+    if !request.message.is_upgrade() {
         return Err(Failure::BadReply("it switches protocols without being asked to".to_owned()));
     }
-    let upgraded = hyper::upgrade::on(&mut reply).await?;
+    let upgraded = connection.drive(hyper::upgrade::on(&mut reply)).await?;
     drop(connection);
     // Without hyper's wrapper, which would keep its buffer.
     let upgraded = upgraded.downcast::<TokioIo<Hooked<IgnoreClosed>>>().map_err(|_| Failure::Closed(None))?;
     let (reading, writing) = tokio::io::split(upgraded.io.into_inner().io);
-    let headers = reply.headers_mut();
-    remove_hop_by_hop_except_upgrade(headers);
-    let first =
-        Part { status: 101, headers: write_fields(headers), data: upgraded.read_buf, ..Part::default() };
+
     // A task of its own, so that it goes on while the caller does not read.
     let sending = AbortOnDropHandle::new(Handle::current().spawn(tunnel::send(request.content(), writing)));
     let received = Received(reading).map_frame(move |frame| {
         let _until_the_end = &sending;
         frame
     });
-    Ok(first.followed_by(received, |error| Status::unavailable(error.to_string())))
+    let received = Body::new(received.map_err(|error| Status::unavailable(error.to_string())));
+    Ok(Body::new(Begun::with(Bytes::copy_from_slice(&upgraded.read_buf), received)))
 }
+
+type NextFrame = Option<hyper::Result<Frame<Bytes>>>;
 
 /// The body of a server's reply. If it is read to its end, the connection can take another request.
 struct Download {
     body: Incoming,
+    /// Taken when this is dropped.
     connection: Option<Connection>,
-    is_uploaded: Option<Arc<AtomicBool>>,
+    /// What has followed the data that was passed on last.
+    next: Option<NextFrame>,
     stays_open: bool,
     has_ended: bool,
+}
+
+impl Download {
+    fn poll_server(&mut self, cx: &mut Context<'_>) -> Poll<NextFrame> {
+        if let Some(next) = self.next.take() {
+            return Poll::Ready(next);
+        }
+        let Some(connection) = &mut self.connection else { return Poll::Ready(None) };
+        let frame = ready!(connection.poll(cx, |cx| Pin::new(&mut self.body).poll_frame(cx)));
+        self.has_ended = frame.is_none();
+        Poll::Ready(frame)
+    }
 }
 
 impl HttpBody for Download {
     type Data = Bytes;
     type Error = hyper::Error;
 
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
-        let polled = Pin::new(&mut self.body).poll_frame(cx);
-        self.has_ended = matches!(polled, Poll::Ready(None));
-        polled
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<NextFrame> {
+        let mut frame = ready!(self.poll_server(cx));
+        let Some(data) = frame.as_mut().and_then(|it| it.as_mut().ok()?.data_mut()) else {
+            return Poll::Ready(frame);
+        };
+        // This waits for nothing, so no event is delayed.
+        while data.len() < GATHERED_BYTES && !self.body.is_end_stream() {
+            match self.poll_server(cx) {
+                Poll::Ready(Some(Ok(more))) if more.is_data() => {
+                    append(data, more.into_data().unwrap_or_default())
+                }
+                Poll::Ready(other) => {
+                    self.next = Some(other);
+                    break;
+                }
+                Poll::Pending => break,
+            }
+        }
+        Poll::Ready(frame)
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
+        self.has_ended || self.next.is_none() && self.body.is_end_stream()
     }
 }
 
 impl Drop for Download {
     fn drop(&mut self) {
-        // A server that has replied early does not want the rest of the request.
-        let is_uploaded = self.is_uploaded.as_ref().is_none_or(|it| it.load(Relaxed));
-        let is_reusable = self.stays_open && is_uploaded && (self.has_ended || self.body.is_end_stream());
-        if is_reusable && let Some(connection) = self.connection.take() {
+        if self.stays_open
+            && self.is_end_stream()
+            && let Some(connection) = self.connection.take()
+        {
             connection.give_back();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use http::uri::PathAndQuery;
+    use tokio::{
+        io::{AsyncReadExt as _, AsyncWriteExt as _, duplex},
+        time::Instant,
+    };
+    use wardkeep_proto::{protocol::http::message::HttpRequest, sync::Mutex, tls::Io};
+
+    use super::*;
+    use crate::upstream::{Connect, Settings, Upstream};
+
+    #[tokio::test(start_paused = true)]
+    async fn chunks_that_have_arrived_together_are_one_frame_and_none_waits_for_the_next() {
+        let (ours, mut server) = duplex(1 << 20);
+        let only_connection = Mutex::new(Some(Box::new(ours) as Box<dyn Io>));
+        let connect: Connect =
+            Arc::new(move || Box::pin(std::future::ready(Ok(only_connection.lock().take().unwrap()))));
+        let upstream = Upstream::new(connect, Settings::default());
+        let message = HttpRequest::get(PathAndQuery::from_static("/"), HeaderMap::new());
+        let call = http::Request::new(()).into_parts().0;
+        let begun = Instant::now();
+
+        // The second reply comes over the same connection.
+        for _ in 0..2 {
+            let mut request = Request::new(&message, &call, Body::empty());
+            let answer = async {
+                let mut head = Vec::new();
+                while !head.ends_with(b"\r\n\r\n") {
+                    head.push(server.read_u8().await.unwrap());
+                }
+                let head = "HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nTransfer-Encoding: chunked\r\n\r\n";
+                server.write_all(head.as_bytes()).await.unwrap();
+            };
+            let mut body = tokio::join!(upstream.send(&mut request, &|| ()), answer).0.unwrap().into_body();
+
+            for events in [1, 50, 1] {
+                server.write_all("2\r\nab\r\n".repeat(events).as_bytes()).await.unwrap();
+                let frame = body.frame().await.unwrap().unwrap();
+                assert_eq!(frame.into_data().unwrap(), "ab".repeat(events));
+            }
+            server.write_all(b"0\r\n\r\n").await.unwrap();
+            assert!(body.frame().await.is_none());
+        }
+        assert_eq!(begun.elapsed(), Duration::ZERO);
     }
 }

@@ -1,183 +1,161 @@
-//! An HTTP request, taken out of its envelope.
+//! An HTTP request on its way to a server.
 
 use std::{
     pin::Pin,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::{Arc, Weak},
     task::{Context, Poll},
+    time::Duration,
 };
 
 use bytes::Bytes;
 use http::{
-    HeaderMap, HeaderValue, Method, Uri, Version, header,
-    uri::{Authority, PathAndQuery, Scheme},
+    HeaderMap, HeaderValue, Method, StatusCode, Uri, Version, header,
+    request::Parts,
+    uri::{Authority, Scheme},
 };
 use http_body::{Body as HttpBody, Frame, SizeHint};
+use tokio::{sync::Notify, time::timeout};
 use tonic::{Status, body::Body};
 use wardkeep_proto::{
     headers::{CALLER, SHADOW, find_header},
     protocol::http::{
-        envelope::{Content, Part, Reader, malformed, read_fields},
-        is_marked_safe, named_route, routes,
+        message::{Begun, HttpRequest, later},
+        named_route,
     },
 };
 
+/// If a server has not said `100 Continue` after this time, the caller is asked for the body anyway. curl waits as long.
+const CONTINUE_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// A request that can be sent until its body has been given to a server. If it has all arrived, it can be sent again.
-pub struct Request {
-    first: Part,
-    /// Without the headers that depend on the version of HTTP. `None` while a message has them.
-    headers: Option<HeaderMap>,
-    /// What we tell the program.
-    added: HeaderMap,
-    /// `None` if there are no further parts, or a server has them.
-    rest: Option<Reader>,
-    /// Set when a server has been given the last byte of the body. `None` if that is in the first part.
-    pub(super) is_uploaded: Option<Arc<AtomicBool>>,
+pub struct Request<'a> {
+    pub(super) message: &'a HttpRequest,
+    /// The head of its call.
+    call: &'a Parts,
+    /// What follows the data of the message. `None` once a server has it.
+    rest: Option<Body>,
+    /// Alive while a connection is still sending that.
+    upload: Weak<()>,
     /// It may be carried out more than once.
     pub is_safe: bool,
-    /// The path of its envelope, for the name of its route.
-    pub envelope: Option<Uri>,
-    pub(super) is_upgrade: bool,
-    pub(super) expects_continue: bool,
 }
 
-impl Request {
-    /// Reads the head of a request from an envelope with these headers.
-    ///
-    /// # Errors
-    /// Fails if the envelope breaks off or is not valid.
-    pub async fn read(envelope: &HeaderMap, body: Body) -> Result<Self, Status> {
-        let mut reader = Reader::new(body);
-        let first = reader.next().await?;
-        let headers = read_fields(&first.headers)?;
-        let mut added = HeaderMap::new();
-        for name in [CALLER, SHADOW] {
-            if let Some(value) = find_header(envelope, &name) {
-                added.insert(name, value.clone());
-            }
-        }
-        Ok(Self {
-            is_safe: first.is_last && is_marked_safe(envelope),
-            is_upgrade: !first.is_last && headers.contains_key(header::UPGRADE),
-            expects_continue: !first.is_last && headers.contains_key(header::EXPECT),
-            rest: (!first.is_last).then_some(reader),
-            is_uploaded: None,
-            headers: Some(headers),
-            envelope: None,
-            added,
-            first,
-        })
-    }
-
-    /// Its path, without the query.
-    pub fn path(&self) -> &str {
-        self.first.path()
-    }
-
-    /// The part of its envelope that has its head.
-    pub fn first(&self) -> &Part {
-        &self.first
-    }
-
-    /// Whether it asks for another protocol, such as WebSocket.
-    pub fn is_upgrade(&self) -> bool {
-        self.is_upgrade
+impl<'a> Request<'a> {
+    /// `rest` is the body of the `call` that has this `message`.
+    pub fn new(message: &'a HttpRequest, call: &'a Parts, rest: Body) -> Self {
+        Self { message, call, rest: Some(rest), upload: Weak::new(), is_safe: message.is_safe }
     }
 
     /// Whether it has its whole body still.
     pub fn can_be_sent(&self) -> bool {
-        self.first.is_last || self.rest.is_some()
+        self.message.is_whole || self.rest.is_some()
+    }
+
+    pub(super) fn is_being_sent(&self) -> bool {
+        self.upload.strong_count() > 0
     }
 
     /// Its name, without IDs.
     pub(super) fn route(&self) -> String {
-        if let Some(route) = self.envelope.as_ref().and_then(|it| named_route(it.path())) {
-            return route.to_owned();
-        }
-        let method = Method::from_bytes(&self.first.method).unwrap_or_default();
-        routes::fold(&method, self.path())
-    }
-
-    /// Moves it out. What stays behind cannot be sent.
-    pub(super) fn take(&mut self) -> Self {
-        Self {
-            first: self.first.clone(),
-            headers: self.headers.take(),
-            added: self.added.clone(),
-            envelope: self.envelope.take(),
-            rest: self.rest.take(),
-            is_uploaded: None,
-            ..*self
-        }
+        named_route(self.call.uri.path()).map_or_else(|| self.message.route(), str::to_owned)
     }
 
     /// Its body, or what the caller sends after an upgrade.
-    pub(super) fn content(&mut self) -> Content {
-        Content::new(&self.first, self.rest.take())
+    pub(super) fn content(&mut self) -> Begun<Body> {
+        let rest = if self.message.is_whole { None } else { self.rest.take() };
+        Begun::with(self.message.data.clone(), rest.unwrap_or_default())
     }
 
     /// The request as hyper sends it.
-    pub(super) fn message(&mut self, is_http2: bool) -> Result<http::Request<Upload>, Status> {
-        let mut headers = match self.headers.take() {
-            Some(headers) => headers,
-            None => read_fields(&self.first.headers)?,
-        };
-        for (name, value) in &self.added {
-            headers.insert(name, value.clone());
+    pub(super) fn for_hyper(&mut self, is_http2: bool) -> Result<http::Request<Upload>, Status> {
+        let mut request = http::Request::new(Upload::default());
+        *request.method_mut() = self.message.method.clone();
+        *request.uri_mut() = self.message.target.clone().into();
+        *request.headers_mut() = self.message.headers.clone();
+        for name in [CALLER, SHADOW] {
+            if let Some(value) = find_header(&self.call.headers, &name) {
+                request.headers_mut().insert(name, value.clone());
+            }
         }
-        let target = PathAndQuery::from_maybe_shared(self.first.target.clone());
-        let mut uri = Uri::from(target.map_err(|_| malformed("its path is not valid"))?);
-        let content = if self.is_upgrade { None } else { Some(self.content()) };
-        let has_length = content.as_ref().is_none_or(|content| content.size_hint().exact().is_some());
+
+        if self.message.expects_continue() {
+            // hyper does not pass on the interim replies of HTTP/2.
+            self.withhold_body(&mut request, if is_http2 { Duration::ZERO } else { CONTINUE_TIMEOUT });
+        }
+        if !self.message.is_upgrade() {
+            let is_sending = (!self.message.is_whole).then(Arc::default);
+            self.upload = is_sending.as_ref().map(Arc::downgrade).unwrap_or_default();
+            *request.body_mut() = Upload { content: self.content(), _is_sending: is_sending };
+        }
         // RFC 9110, section 8.6. hyper adds only a length above 0, and strict servers answer 411 without one.
-        let is_empty = content.as_ref().is_some_and(Content::is_end_stream);
-        if is_empty && matches!(&self.first.method[..], b"POST" | b"PUT" | b"PATCH") {
-            headers.entry(header::CONTENT_LENGTH).or_insert(HeaderValue::from_static("0"));
+        let is_empty = self.message.is_whole && self.message.data.is_empty();
+        if is_empty && matches!(self.message.method, Method::POST | Method::PUT | Method::PATCH) {
+            request.headers_mut().entry(header::CONTENT_LENGTH).or_insert(HeaderValue::from_static("0"));
         }
+
         if is_http2 {
-            headers.remove(header::EXPECT);
-            uri = with_authority(uri, headers.remove(header::HOST))
-                .ok_or_else(|| malformed("its host is not valid"))?;
+            adapt_to_http2(&mut request).ok_or_else(|| Status::invalid_argument("the host is not valid"))?;
         } else {
-            self.add_headers_of_connection(&mut headers, has_length);
+            self.add_headers_of_connection(request.headers_mut());
         }
-        self.is_uploaded = (!has_length).then(Arc::default);
-        let mut message = http::Request::new(Upload { content, has_ended: self.is_uploaded.clone() });
-        *message.method_mut() =
-            Method::from_bytes(&self.first.method).map_err(|_| malformed("it has no verb"))?;
-        *message.version_mut() = if is_http2 { Version::HTTP_2 } else { Version::HTTP_11 };
-        *message.uri_mut() = uri;
-        *message.headers_mut() = headers;
-        Ok(message)
+        Ok(request)
     }
 
-    fn add_headers_of_connection(&self, headers: &mut HeaderMap, has_length: bool) {
+    /// Lets the server decide whether it wants the body (RFC 9110, section 10.1.1).
+    fn withhold_body(&mut self, request: &mut http::Request<Upload>, patience: Duration) {
+        let wants_body = Arc::new(Notify::new());
+        let notified = wants_body.clone();
+        hyper::ext::on_informational(request, move |interim| {
+            if interim.status() == StatusCode::CONTINUE {
+                wants_body.notify_one();
+            }
+        });
+
+        let rest = self.rest.take().unwrap_or_default();
+        self.rest = Some(later(async move {
+            _ = timeout(patience, notified.notified()).await;
+            rest
+        }));
+    }
+
+    fn add_headers_of_connection(&self, headers: &mut HeaderMap) {
+        if self.message.is_upgrade() {
+            headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+            return;
+        }
         // hyper would leave out such a body of a GET.
-        if !has_length && !headers.contains_key(header::CONTENT_LENGTH) {
+        if !self.message.is_whole && !headers.contains_key(header::CONTENT_LENGTH) {
             headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
         }
-        if self.is_upgrade {
-            headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
-        } else if headers.contains_key(header::TE) {
+        if headers.contains_key(header::TE) {
             headers.insert(header::CONNECTION, HeaderValue::from_static("TE"));
         }
     }
 }
 
-fn with_authority(uri: Uri, host: Option<HeaderValue>) -> Option<Uri> {
-    let mut parts = uri.into_parts();
-    parts.scheme = Some(Scheme::HTTP);
-    parts.authority = Some(Authority::try_from(host?.as_bytes()).ok()?);
-    Uri::from_parts(parts).ok()
+/// `None` if its host is not valid.
+fn adapt_to_http2(request: &mut http::Request<Upload>) -> Option<()> {
+    request.headers_mut().remove(header::EXPECT);
+    let host = request.headers_mut().remove(header::HOST)?;
+
+    let mut uri = std::mem::take(request.uri_mut()).into_parts();
+    uri.scheme = Some(Scheme::HTTP);
+    uri.authority = Some(Authority::try_from(host.as_bytes()).ok()?);
+    *request.uri_mut() = Uri::from_parts(uri).ok()?;
+    *request.version_mut() = Version::HTTP_2;
+    Some(())
 }
 
-/// The body of a request to a server.
-#[derive(Default)]
+/// The body of a request to a server. hyper drops it when it has taken the last byte.
 pub(super) struct Upload {
-    content: Option<Content>,
-    has_ended: Option<Arc<AtomicBool>>,
+    content: Begun<Body>,
+    _is_sending: Option<Arc<()>>,
+}
+
+impl Default for Upload {
+    fn default() -> Self {
+        Self { content: Begun::new(Body::empty()), _is_sending: None }
+    }
 }
 
 impl HttpBody for Upload {
@@ -188,19 +166,14 @@ impl HttpBody for Upload {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let Self { content: Some(content), has_ended } = &mut *self else { return Poll::Ready(None) };
-        let polled = Pin::new(&mut *content).poll_frame(cx);
-        if let Some(has_ended) = has_ended {
-            has_ended.store(content.is_end_stream(), Relaxed);
-        }
-        polled
+        Pin::new(&mut self.content).poll_frame(cx)
     }
 
     fn is_end_stream(&self) -> bool {
-        self.content.as_ref().is_none_or(Content::is_end_stream)
+        self.content.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.content.as_ref().map_or(SizeHint::with_exact(0), Content::size_hint)
+        self.content.size_hint()
     }
 }

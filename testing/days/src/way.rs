@@ -25,8 +25,8 @@ use wardkeep_measure::days::{
     caller::{self, Reply},
 };
 use wardkeep_node::{Describe as _, Node, Program, Serve, Ward};
+use wardkeep_proto::attempt::LocalNode;
 use wardkeep_proto::v1::{GetFleetRequest, NodeInfo, operator_client::OperatorClient};
-use wardkeep_server::boxed_service::BoxedService;
 
 use crate::{
     Result,
@@ -115,7 +115,7 @@ async fn proxy(
     day: &Day,
     Stage { network, visitors, .. }: &Stage,
     file: String,
-    node: Option<(NodeInfo, BoxedService)>,
+    node: Option<(NodeInfo, Arc<dyn LocalNode>)>,
 ) -> Result<Vec<Reply>> {
     let node = node.map(|(info, service)| (info.into(), service));
     let file = format!("sticky = {}\n{file}", day.habits.has_sessions);

@@ -29,10 +29,8 @@ unset WARDKEEP_SUPERVISOR WARDKEEP_LOG_FORMAT RUST_LOG
 # linking.
 build() {
   cargo build --locked --bin trouble --bin wardkeep
-  # The examples depend on the supervisor, but `trouble` runs none of its code. Optimising it takes long. With both
-  # packages selected, the dependencies are those that were built for the instruction counts.
-  cargo build --locked --release -p wardkeep-examples -p wardkeep-measure --bin trouble \
-    --config=profile.release.package.wardkeep-{report,config,containers,console,daemon}.opt-level=0
+  # With these packages selected, the dependencies are those that were built for the instruction counts.
+  cargo build --locked --release -p wardkeep -p wardkeep-examples -p wardkeep-measure --bin trouble
   mkdir "$work/static"
   testing/interop/docker/static.sh "$work/static" trouble wardkeep
 }

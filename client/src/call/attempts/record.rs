@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use http::HeaderMap;
+use http::Response;
+use tonic::body::Body;
 use wardkeep_proto::{
     error::Code,
-    headers::{CALL_ID, RUNS, WOULD_LIMIT, find_header},
-    protocol::http::status_in,
+    headers::{CALL_ID, RUNS, WOULD_LIMIT, find_header, remove_header},
+    protocol::http::message::HttpReply,
     requests::{Attempt, Run},
     v1::{AttemptEnding, AttemptReason, NotHedged},
 };
@@ -24,9 +25,9 @@ pub(super) fn note_end(noted: &mut Attempt, outcome: &mut AttemptOutcome, is_nod
         AttemptOutcome::Good(reply, _)
         | AttemptOutcome::Declined(_, reply)
         | AttemptOutcome::Refused(_, reply, _) => {
-            noted.reply.http = status_in(reply.headers()).map(u16::from);
+            noted.reply.http = HttpReply::status_of(reply).map(u16::from);
             if is_node {
-                read_notes_of_node(noted, reply.headers_mut());
+                read_notes_of_node(noted, reply);
             }
             if noted.reply.is_failure() { AttemptEnding::Failed } else { AttemptEnding::Answered }
         }
@@ -37,13 +38,16 @@ pub(super) fn note_end(noted: &mut Attempt, outcome: &mut AttemptOutcome, is_nod
     }
 }
 
-fn read_notes_of_node(noted: &mut Attempt, head: &mut HeaderMap) {
-    noted.runs = find_header(head, &RUNS).and_then(Run::read);
-    noted.would_be_limited = find_header(head, &WOULD_LIMIT).is_some() && head.remove(WOULD_LIMIT).is_some();
-    // The head of an envelope reaches no caller.
-    if noted.reply.http.is_none() {
-        head.remove(RUNS);
+fn read_notes_of_node(noted: &mut Attempt, reply: &mut Response<Body>) {
+    if let Some(report) = reply.extensions_mut().get_mut::<HttpReply>().and_then(|it| it.report.take()) {
+        noted.runs = report.runs;
+        noted.would_be_limited = report.would_be_limited;
+        return;
     }
+
+    let head = reply.headers_mut();
+    noted.runs = remove_header(head, &RUNS).as_ref().and_then(Run::read);
+    noted.would_be_limited = remove_header(head, &WOULD_LIMIT).is_some();
 }
 
 impl Started {
@@ -80,7 +84,11 @@ impl RunningAttempts {
 
         let is_hedged =
             attempts.iter().any(|it| matches!(it.reason, AttemptReason::Hedge | AttemptReason::Parallel));
-        let not_hedged = if is_hedged { NotHedged::Unspecified } else { self.race.why_not_hedged() };
+        let not_hedged = match &self.race {
+            Some(_) if is_hedged => NotHedged::Unspecified,
+            Some(race) => race.why_not_hedged(),
+            None => call.rules.why_never_hedged(1, self.has_equals()).unwrap_or(NotHedged::NotLate),
+        };
         let request_id = call.context.request_id;
         let of_caller = || find_header(&call.template.parts.headers, &CALL_ID)?.to_str().ok()?.parse().ok();
         let id = call.id.or_else(of_caller).unwrap_or(request_id);
@@ -90,7 +98,7 @@ impl RunningAttempts {
             started: call.started,
             attempts,
             not_hedged,
-            would_have: self.race.would_have,
+            would_have: self.race.as_ref().map(|race| race.would_have).unwrap_or_default(),
         }
     }
 }

@@ -8,7 +8,7 @@ use super::{Decision, Outcome, Pushback, Race};
 use crate::{
     Stats, UNANIMOUS,
     balance::{Condition, Room},
-    policy::{AttemptBudget, Failure},
+    policy::{AttemptBudget, Failure, Rules},
 };
 
 /// No work is repeated in this last part of a deadline. A node's timer may be the first to end, and the call must not count twice for that.
@@ -29,12 +29,19 @@ pub(super) struct Account {
     is_closed: bool,
 }
 
-impl<M: Clone + PartialEq> Race<M> {
-    /// Whether the retry budget applies. A policy of a service config does what gRFC A6 says, as in any other client.
-    fn is_budgeted(&self) -> bool {
-        self.rules.repeatable && self.rules.ours && self.rules.retry.is_none()
+/// Tells the budget what a race would, for a call whose only attempt has been answered before it was late.
+pub(crate) fn account_for_first_answer(rules: &Rules, now: Duration, budget: &mut AttemptBudget) {
+    budget.count_for_throttle(true);
+    if !rules.is_budgeted() {
+        budget.call_left(rules.call, now);
+        return;
     }
+    budget.hedges_of(rules.call).count(false);
+    budget.answered_unhedged(rules.call, now);
+    budget.call_answered(rules.call, now, Duration::ZERO);
+}
 
+impl<M: Clone + PartialEq> Race<M> {
     /// Whether a member has given a reply that no other attempt would be made for.
     pub(super) fn is_answer(&self, outcome: Outcome) -> bool {
         match outcome {
@@ -66,7 +73,7 @@ impl<M: Clone + PartialEq> Race<M> {
         // A connection that reaches a limit says nothing about the members, and its resends have their own bound.
         let says_nothing =
             !outcome.uses_an_attempt() || matches!(outcome, Outcome::Broken { .. } | Outcome::Unfit);
-        if !self.is_budgeted() || says_nothing {
+        if !self.rules.is_budgeted() || says_nothing {
             return;
         }
         let call = self.rules.call;
@@ -135,7 +142,7 @@ impl<M: Clone + PartialEq> Race<M> {
         }
         self.account.is_closed = true;
         let call = self.rules.call;
-        if !self.is_budgeted() {
+        if !self.rules.is_budgeted() {
             budget.call_left(call, now);
             return;
         }

@@ -8,10 +8,8 @@ use super::{Outcome, Race, log::MAX_DEATHS};
 impl<M: Clone + PartialEq> Race<M> {
     /// Whether a node or a proxy that gets the next attempt has to leave all repeats to this race.
     pub(crate) fn keeps_allowance(&self) -> bool {
-        let rules = &self.rules;
-        let has_other_attempts = (rules.first > 1 || rules.delay.is_some()) && self.equals > 1;
-        let is_last = self.log.counted() >= rules.most || self.log.losses > 0;
-        rules.repeatable && rules.equal == 1 && !rules.observes && (has_other_attempts || is_last)
+        let is_last = self.log.counted() >= self.rules.most || self.log.losses > 0;
+        self.rules.keeps_allowance(self.equals > 1, is_last)
     }
 
     /// The member of the attempt that is about to end with this outcome says that so many of its servers have lost it.

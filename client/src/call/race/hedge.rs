@@ -52,18 +52,10 @@ impl<M: Clone + PartialEq> Race<M> {
     /// For a call that has got no hedge.
     pub(crate) fn why_not_hedged(&self) -> NotHedged {
         if self.would_have.hedged {
-            NotHedged::Unspecified
-        } else if !self.rules.repeatable {
-            NotHedged::NotSafe
-        } else if self.rules.session.is_some() {
-            NotHedged::Session
-        } else if self.rules.delay.is_none() || self.log.counted() >= self.rules.most {
-            NotHedged::Policy
-        } else if self.equals < 2 {
-            NotHedged::NoOtherCopy
-        } else {
-            self.hedges.withheld.unwrap_or(NotHedged::NotLate)
+            return NotHedged::Unspecified;
         }
+        let never = self.rules.why_never_hedged(self.log.counted(), self.equals > 1);
+        never.or(self.hedges.withheld).unwrap_or(NotHedged::NotLate)
     }
 
     /// Counts the hedge that is due, or says why it may not be sent.

@@ -20,7 +20,7 @@ mod retry;
 pub(crate) mod tests;
 mod verdict;
 
-pub(crate) use self::outcome::*;
+pub(crate) use self::{accounting::account_for_first_answer, outcome::*};
 
 use std::time::Duration;
 
@@ -115,10 +115,7 @@ impl<M: Clone + PartialEq> Race<M> {
     /// Creates the race for a call that may ask these members, in this order. Copies may go to the first
     /// `equals` of them.
     pub(crate) fn new(mut rules: Rules, members: Vec<M>, equals: usize) -> Self {
-        // The adaptive delay of a new method is a guess, and may be longer than the deadline.
-        if rules.is_adaptive {
-            rules.delay = rules.delay.map(|delay| delay.min(rules.until / 2));
-        }
+        rules.delay = rules.first_delay();
         Self {
             equals: equals.min(rules.targets).clamp(1, members.len().max(1)),
             rules,
@@ -334,8 +331,13 @@ impl<M: Clone + PartialEq> Race<M> {
     }
 
     /// Number of members that may be asked: those not asked yet, and those that may be asked again.
-    fn free(&self) -> usize {
+    pub(crate) fn free(&self) -> usize {
         self.members.len() - self.log.started as usize
+    }
+
+    /// These are asked after all others, and only when an attempt has failed.
+    pub(crate) fn add_members(&mut self, members: impl Iterator<Item = M>) {
+        self.members.extend(members);
     }
 
     /// The members of these attempts may be asked again, after all others.

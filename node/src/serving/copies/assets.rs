@@ -5,13 +5,13 @@ use std::{
     time::Duration,
 };
 
-use http::{HeaderMap, Response, StatusCode};
+use http::{Response, StatusCode, request::Parts};
 use tokio::time::timeout;
 use tonic::body::Body;
 use wardkeep_proto::{
     affinity,
-    headers::{ASSET_NODE, COPY},
-    protocol::http::{envelope::Part, status_in},
+    headers::ASSET_NODE,
+    protocol::http::message::{HttpReply, HttpRequest},
 };
 use wardkeep_server::{deploys::releases::is_same, upstream::Request};
 
@@ -26,12 +26,11 @@ impl Worker {
             && is_same(&self.started.marks, &other.started.marks)
     }
 
-    async fn serve_asset(&self, envelope: &HeaderMap, first: &Part) -> Option<Response<Body>> {
-        let body = first.clone().followed_by(Body::empty(), |status| status);
-        let mut request = Request::read(envelope, body).await.ok()?;
+    async fn serve_asset(&self, request: &HttpRequest, call: &Parts) -> Option<Response<Body>> {
+        let mut request = Request::new(request, call, Body::empty());
         let reply =
             timeout(TIMEOUT, self.upstream.http.as_ref()?.send(&mut request, &|| ())).await.ok()?.ok()?;
-        let status = status_in(reply.headers())?;
+        let status = HttpReply::status_of(&reply)?;
         (status.is_success() || status == StatusCode::NOT_MODIFIED).then_some(reply)
     }
 }
@@ -49,9 +48,9 @@ impl Copies {
     }
 
     /// One copy of each release but that of the copy which has sent this reply.
-    fn of_other_releases(&self, reply: &HeaderMap) -> Vec<Arc<Worker>> {
+    fn of_other_releases(&self, reply: &Response<Body>) -> Vec<Arc<Worker>> {
         let all = Vec::from_iter(self.workers.lock().iter().filter_map(Weak::upgrade));
-        let asked = all.iter().rfind(|it| reply.get(COPY) == Some(&it.id_header()));
+        let asked = all.iter().rfind(|it| HttpReply::of(reply).and_then(|it| it.copy) == Some(it.id()));
         let ready = self.ready.borrow().clone().unwrap_or_default();
         let lending = all.iter().filter(|it| it.state().lends_assets);
 
@@ -69,12 +68,12 @@ impl Copies {
     /// A copy has said that an asset is `missing`. Returns the asset if another release has it, or else that reply.
     pub(in crate::serving) async fn find_asset(
         &self,
-        envelope: &HeaderMap,
-        request: &Part,
+        request: &HttpRequest,
+        call: &Parts,
         mut missing: Response<Body>,
     ) -> Response<Body> {
-        for worker in self.of_other_releases(missing.headers()) {
-            if let Some(found) = worker.serve_asset(envelope, request).await {
+        for worker in self.of_other_releases(&missing) {
+            if let Some(found) = worker.serve_asset(request, call).await {
                 return found;
             }
         }

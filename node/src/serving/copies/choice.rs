@@ -2,21 +2,18 @@
 
 use std::{hash::Hasher as _, sync::Arc, time::Duration};
 
+use tokio::time::Instant;
 use uuid::Uuid;
-use wardkeep_proto::affinity::{Affinity, MAX_SILENCE, is_crowded};
+use wardkeep_proto::{
+    affinity::{Affinity, is_crowded},
+    protocol::http::is_http,
+};
 
 use super::{
     CallInProgress, Copies, Lease, State, Worker,
     turns::{Choice, Line},
 };
-use crate::{
-    fatal_requests::hasher,
-    process::ProcessStats,
-    serving::{avoidance::Tests, upstream::Fault},
-};
-
-/// A copy keeps its sessions while its checks have failed for less than this. One failed check logs nobody out.
-const FAILED_CHECKS_FOR: Duration = Duration::from_secs(2);
+use crate::{fatal_requests::hasher, process::ProcessStats, serving::avoidance::Tests};
 
 /// Whether a copy has what a call asks for. Copies differ while a new release replaces the old one.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -37,6 +34,80 @@ enum Condition {
     Unwell,
     /// It has another attempt of the request, or has just had one.
     HasHadRequest,
+}
+
+/// One moment, on the clock and by [`Copies::now`].
+#[derive(Clone, Copy)]
+struct Now {
+    instant: Instant,
+    elapsed: Duration,
+}
+
+/// What the choice of a copy depends on, beside the call itself.
+struct Choosing<'a> {
+    ready: &'a [Arc<Worker>],
+    now: Now,
+    /// The number of the call.
+    turn: usize,
+    /// The request of which the call is a further attempt.
+    repeats: Option<Uuid>,
+    /// No copy that is well has a free worker.
+    are_all_busy: bool,
+}
+
+impl Choosing<'_> {
+    fn may_test(&self, state: &State) -> bool {
+        state.avoidance.is_some()
+            && self.repeats.is_none()
+            && state.tests.is_turn(self.turn, self.ready.len())
+    }
+
+    fn condition(&self, state: &State) -> Condition {
+        state.condition(self.now, self.repeats, self.may_test(state))
+    }
+
+    /// The best copy whose number is not among `tried`.
+    fn best(&self, call: &CallInProgress, tried: &[u64]) -> Option<&Arc<Worker>> {
+        // Equally good ones take turns.
+        let (last, first) = self.ready.split_at(self.turn.checked_rem(self.ready.len())?);
+        let untried = first.iter().chain(last).filter(|worker| !tried.contains(&worker.number));
+        match call.affinity {
+            None => untried.min_by_key(|worker| self.rank_by_load(&worker.state(), &call.method)),
+            Some(Affinity::Cache(key)) => {
+                let all = self.ready.iter().map(|worker| worker.state().calls.len()).sum();
+                untried.min_by_key(|worker| {
+                    (self.rank_for_cache(&worker.state(), &call.method, all), worker.rank(key))
+                })
+            }
+            Some(Affinity::Session { key, home }) => {
+                let home = home.map(|home| home.copy);
+                untried.min_by_key(|worker| (self.rank_for_session(worker, home), worker.rank(key)))
+            }
+        }
+    }
+
+    fn rank_by_load(&self, state: &State, path: &str) -> impl Ord + use<> {
+        let load = (state.occupancy.load(self.now.elapsed, state.health.is_silent()) * 100.0) as u64;
+        let condition = match self.condition(state) {
+            Condition::Avoided if self.are_all_busy && state.is_suspected_of_slowness() => Condition::Well,
+            condition => condition,
+        };
+        (state.offers(path), state.is_withheld, condition, state.occupancy.is_full(), load)
+    }
+
+    /// `all` calls are in progress at the copies together.
+    fn rank_for_cache(&self, state: &State, path: &str, all: usize) -> impl Ord + use<> {
+        let is_busy = state.occupancy.is_full() || is_crowded(state.calls.len(), all, self.ready.len());
+        (state.offers(path), state.is_withheld, self.condition(state), is_busy)
+    }
+
+    fn rank_for_session(&self, worker: &Worker, home: Option<u32>) -> impl Ord + use<> {
+        let state = worker.state();
+        let is_home = home == Some(worker.id());
+        let has_inherited = home.is_some() && home == state.predecessor;
+        let condition = state.condition_for_session(self.now, self.may_test(&state) && home.is_none());
+        (state.is_withheld, condition, !is_home, !has_inherited)
+    }
 }
 
 impl CallInProgress {
@@ -66,12 +137,10 @@ impl State {
         self.avoidance.is_some_and(|it| it.helps_out)
     }
 
-    fn is_silent(&self) -> bool {
-        matches!(self.unhealthy, Some((Fault::Silent, _)))
-    }
-
     fn offers(&self, path: &str) -> Offers {
         match &self.offer {
+            // Its copies have the same service, whatever their release.
+            Some(_) if is_http(path) => Offers::Service,
             Some(offer) if offer.methods.get(path).is_some() => Offers::Method,
             Some(offer) if offer.services.iter().any(|name| path.split('/').nth(1) == Some(name)) => {
                 Offers::Service
@@ -81,49 +150,43 @@ impl State {
     }
 
     /// `repeats` is the request of which the call is a further attempt. The call `may_test` a copy that is avoided.
-    fn condition(&self, now: Duration, repeats: Option<Uuid>, may_test: bool) -> Condition {
-        // A check needs a worker, too. The load of a busy copy says how long it has been silent.
-        let is_only_busy = self.is_silent() && self.occupancy.may_delay_checks(now) && !self.is_frozen;
+    fn condition(&self, now: Now, repeats: Option<Uuid>, may_test: bool) -> Condition {
         if repeats.is_some_and(|request| self.has_had(request)) {
             return Condition::HasHadRequest;
         }
-        if self.unhealthy.is_some() && !is_only_busy || self.doubt.is_some() || self.has_just_failed() {
+        // The load of a busy copy says how long it has been silent.
+        if self.health.is_unwell(now.instant, || self.occupancy.may_delay_checks(now.elapsed)) {
             return Condition::Unwell;
         }
         let Some(avoidance) = self.avoidance else { return Condition::Well };
         // A call that had to wait for another would say nothing about the copy.
-        let is_due = self.tested_at.is_none_or(|at| at.elapsed() >= avoidance.pause)
+        let is_due = self.tested_at.is_none_or(|at| now.instant >= at + avoidance.pause)
             && self.calls.values().all(|call| call.streams);
         if may_test && is_due { Condition::DueForTest } else { Condition::Avoided }
     }
 
-    /// Whether it is alive and in service. If it is only suspected, its sessions decide about it.
-    fn keeps_sessions(&self) -> bool {
-        let is_out = self.unhealthy.as_ref().is_some_and(|(fault, since)| {
-            since.elapsed() > if *fault == Fault::Silent { MAX_SILENCE } else { FAILED_CHECKS_FOR }
-        });
+    /// If it is only suspected, its sessions decide about it.
+    fn condition_for_session(&self, now: Now, may_test: bool) -> Condition {
         let is_convicted = self.avoidance.is_some_and(|it| it.is_convicted);
-        !is_out && !is_convicted && !self.is_frozen && self.doubt.is_none()
-    }
-
-    fn condition_for_session(&self, now: Duration, may_test: bool) -> Condition {
+        if self.health.keeps_sessions(now.instant) && !is_convicted {
+            return Condition::Well;
+        }
         match self.condition(now, None, may_test) {
-            _ if self.keeps_sessions() => Condition::Well,
             Condition::DueForTest => Condition::DueForTest,
             _ => Condition::Unwell,
         }
     }
 
-    fn is_well(&self, now: Duration) -> bool {
-        self.condition(now, None, false) == Condition::Well && !self.is_silent() && !self.is_withheld
+    fn is_well(&self, now: Now) -> bool {
+        self.condition(now, None, false) == Condition::Well && !self.health.is_silent() && !self.is_withheld
     }
 
-    fn free_workers(&self, now: Duration) -> usize {
-        if self.is_well(now) { self.occupancy.free_as_remembered(now) } else { 0 }
+    fn has_free_worker(&self, now: Now) -> bool {
+        self.occupancy.free_as_remembered(now.elapsed) > 0 && self.is_well(now)
     }
 
-    fn room(&self, now: Duration) -> usize {
-        if self.is_well(now) { self.occupancy.room(now) } else { 0 }
+    fn room(&self, now: Now) -> usize {
+        if self.is_well(now) { self.occupancy.room(now.elapsed) } else { 0 }
     }
 }
 
@@ -139,14 +202,18 @@ impl Worker {
             return true;
         }
         let state = self.state();
-        state.doubt.is_some() || state.is_given_up
+        state.health.is_doubted() || state.health.is_given_up()
     }
 }
 
 impl Copies {
+    fn moment(&self, elapsed: Duration) -> Now {
+        Now { instant: self.origin + elapsed, elapsed }
+    }
+
     /// Whether a hedge finds a free worker at another copy than its request's, and so many `workers` are free in all.
     pub(crate) fn have_room_for_hedge(&self, request: Uuid, workers: usize) -> bool {
-        let now = self.now();
+        let now = self.moment(self.now());
         let ready = self.ready.borrow().clone().unwrap_or_default();
         let (own, others): (Vec<_>, Vec<_>) = ready.iter().partition(|it| it.state().works_on(request));
         let free = |copies: &[&Arc<Worker>]| copies.iter().map(|it| it.state().room(now)).sum::<usize>();
@@ -178,14 +245,12 @@ impl Copies {
         sender_repeats: bool,
     ) {
         let can_take_over = |other: &Arc<Worker>| {
-            other.number != worker.number
-                && !tried.contains(&other.number)
-                && other.state().unhealthy.is_none()
+            other.number != worker.number && !tried.contains(&other.number) && other.state().health.is_ready()
         };
         loop {
             worker.stopped.notified().await;
             // If the call has silenced a second copy, it is just a long one.
-            let stays = (sender_repeats || !tried.is_empty()) && worker.state().is_given_up;
+            let stays = (sender_repeats || !tried.is_empty()) && worker.state().health.is_given_up();
             if !stays && self.ready.borrow().iter().flatten().any(can_take_over) {
                 return;
             }
@@ -195,7 +260,6 @@ impl Copies {
     /// Gives a call to the best copy whose number is not among `tried`. It has so much time `left`, and may be the `first_in` a line.
     pub(in crate::serving) fn lease(
         self: &Arc<Self>,
-        path: &str,
         tried: &[u64],
         call: CallInProgress,
         left: Option<Duration>,
@@ -204,50 +268,17 @@ impl Copies {
         let ready = self.ready.borrow();
         let ready = ready.as_ref()?;
         let mut turn = self.turn.lock();
-        // Equally good ones take turns.
-        let (last, first) = ready.split_at(turn.checked_rem(ready.len())?);
-        let untried = first.iter().chain(last).filter(|worker| !tried.contains(&worker.number));
-        let repeats = call.request.filter(|(_, attempt)| *attempt > 1).map(|(request, _)| request);
-        let number = *turn;
-        let may_test = |state: &State| repeats.is_none() && state.tests.is_turn(number, ready.len());
-        *turn = turn.wrapping_add(1);
-
-        let are_all_busy = ready.iter().all(|worker| worker.state().free_workers(call.sent) == 0);
-        let worker = match call.affinity {
-            None => untried.min_by_key(|worker| {
-                let state = worker.state();
-                let load = (state.occupancy.load(call.sent, state.is_silent()) * 100.0) as u64;
-                let helps_out = are_all_busy && state.is_suspected_of_slowness();
-                let condition = match state.condition(call.sent, repeats, may_test(&state)) {
-                    Condition::Avoided if helps_out => Condition::Well,
-                    condition => condition,
-                };
-                (state.offers(path), state.is_withheld, condition, state.occupancy.is_full(), load)
-            })?,
-            Some(Affinity::Cache(key)) => {
-                let all = ready.iter().map(|worker| worker.state().calls.len()).sum();
-                untried.min_by_key(|worker| {
-                    let state = worker.state();
-                    let is_busy =
-                        state.occupancy.is_full() || is_crowded(state.calls.len(), all, ready.len());
-                    (
-                        state.offers(path),
-                        state.is_withheld,
-                        state.condition(call.sent, repeats, may_test(&state)),
-                        is_busy,
-                        worker.rank(key),
-                    )
-                })?
-            }
-            Some(Affinity::Session { key, home }) => untried.min_by_key(|worker| {
-                let state = worker.state();
-                let home = home.map(|home| home.copy);
-                let is_home = home == Some(worker.id());
-                let has_inherited = home.is_some() && home == state.predecessor;
-                let condition = state.condition_for_session(call.sent, may_test(&state) && home.is_none());
-                (state.is_withheld, condition, !is_home, !has_inherited, worker.rank(key))
-            })?,
+        let now = self.moment(call.sent);
+        let choosing = Choosing {
+            ready,
+            now,
+            turn: *turn,
+            repeats: call.request.filter(|(_, attempt)| *attempt > 1).map(|(request, _)| request),
+            are_all_busy: !ready.iter().any(|worker| worker.state().has_free_worker(now)),
         };
+        *turn = turn.wrapping_add(1);
+        let worker = choosing.best(&call, tried)?;
+
         let mut state = worker.state();
         let is_session = call.affinity.and_then(Affinity::session).is_some();
         state.occupancy.has_sessions |= is_session;
@@ -260,13 +291,12 @@ impl Copies {
         }
         if state.avoidance.is_none() {
             state.tests = Tests::default();
-        } else if state.condition(call.sent, repeats, may_test(&state)) == Condition::DueForTest {
+        } else if choosing.condition(&state) == Condition::DueForTest {
             state.tests.count(call.sent);
         }
         drop(state);
 
-        let method = (ready.len() > 1).then(|| path.into());
-        let first_sent = repeats.and_then(|request| {
+        let first_sent = choosing.repeats.and_then(|request| {
             ready.iter().filter_map(|it| Some(it.state().attempt_of(request)?.sent)).min()
         });
         let delay = call.sent.saturating_sub(first_sent.unwrap_or(call.sent));
@@ -274,9 +304,9 @@ impl Copies {
             self.clone(),
             worker.clone(),
             call,
-            method,
+            ready.len() > 1,
             left,
-            are_all_busy,
+            choosing.are_all_busy,
             delay,
         )))
     }

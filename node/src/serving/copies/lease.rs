@@ -2,14 +2,15 @@
 
 use std::{sync::Arc, time::Duration};
 
+use http::HeaderMap;
 use tokio::time::Instant;
 use uuid::Uuid;
-use wardkeep_proto::{affinity::Affinity, load::Departure};
+use wardkeep_proto::{affinity::Affinity, error::Code, load::Departure};
 
 use super::{CallInProgress, Copies, Worker};
 use crate::{
     results::{MIN_FAIR_TIME, Outcome},
-    serving::avoidance::Avoidance,
+    serving::{avoidance::Avoidance, status_of},
 };
 
 /// How many requests a copy remembers after their end. A client repeats a failed one within moments.
@@ -43,13 +44,13 @@ struct Trial {
 }
 
 impl Lease {
-    /// With a `method`, the call is compared with those of the other copies. `are_all_busy`: no copy that is well has a free worker.
+    /// With `has_siblings`, the call is compared with those of the other copies. `are_all_busy`: no copy that is well has a free worker.
     /// Another copy has been working on its request for this `delay`.
     pub(super) fn new(
         copies: Arc<Copies>,
         worker: Arc<Worker>,
         call: CallInProgress,
-        method: Option<Arc<str>>,
+        has_siblings: bool,
         left: Option<Duration>,
         are_all_busy: bool,
         delay: Duration,
@@ -59,8 +60,8 @@ impl Lease {
         let session = call.affinity.and_then(Affinity::session);
         let mut state = worker.state();
         let is_timed = !are_all_busy && state.occupancy.free_as_remembered(call.sent) > 0;
-        let trial = method.map(|method| Trial {
-            method,
+        let trial = has_siblings.then(|| Trial {
+            method: call.method.clone(),
             begun,
             deadline,
             answered: None,
@@ -95,6 +96,16 @@ impl Lease {
     /// The copy has ended the call. An error may have needed no worker.
     pub(in crate::serving) fn ended(&mut self, is_success: bool) {
         self.departure = if is_success { Departure::Answered } else { Departure::Ended };
+    }
+
+    /// Counts the call by the valid headers or trailers that end it. Those of an HTTP answer have no status.
+    pub(in crate::serving) fn ended_with(&mut self, end: &HeaderMap) {
+        let status = status_of(end);
+        self.ended(status.as_ref().is_none_or(|(code, _)| *code == Code::Ok));
+        self.count(|worked| match status {
+            Some((code, message)) => Outcome::of(code, &message, worked),
+            None => Some(Outcome::Answered),
+        });
     }
 
     /// Counts the call. `outcome` gets the time that the copy has worked on it.

@@ -32,7 +32,6 @@ impl Copies {
     pub(in crate::serving) async fn lease_in_turn(
         self: &Arc<Self>,
         line: Line,
-        path: &str,
         tried: &[u64],
         call: impl Fn() -> (CallInProgress, Option<Duration>),
     ) -> Result<Option<Lease>, QueueFull> {
@@ -46,7 +45,7 @@ impl Copies {
             loop {
                 let freed = self.worker_freed.notified();
                 let (call, left) = call();
-                let line = match self.lease(path, tried, call, left, Some(OwnedMutexGuard::mutex(&first)))? {
+                let line = match self.lease(tried, call, left, Some(OwnedMutexGuard::mutex(&first)))? {
                     Choice::Leased(lease) => return Some(lease),
                     Choice::WaitIn(line) => line,
                 };

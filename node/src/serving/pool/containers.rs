@@ -33,10 +33,10 @@ use crate::{
     serving::{
         container::gate,
         container_plan::{self, Seen},
+        health::{self, Event},
         offer::Offer,
         plan::Stage,
         run::Launch,
-        upstream::Fault,
     },
     ward::WardEvent,
 };
@@ -310,35 +310,30 @@ impl Member {
 
     /// Notes what the engine says. `now` is `None` if this run has ended. Returns whether that changes who gets calls.
     fn observe(&self, now: Option<&Container>) -> bool {
-        let mut state = self.worker.state();
-        let not_ready = |why: &str| Some(Fault::NotReady(why.to_owned()));
-        let (doubt, is_stopping, takes_no_calls) = match now.map(|it| (it.state, &it.health)) {
-            None => (not_ready("has ended"), true, true),
+        let event = match now.map(|it| (it.state, &it.health)) {
+            None => Event::EngineSaid(health::Engine::Ended),
             Some((State::Stopping(until), _)) => {
-                let is_over = state.has_just_failed()
-                    || state.unhealthy.is_some()
-                    || Instant::now() + LAST_MOMENTS > until;
-                state.serves_after_signal &= !is_over;
-                (not_ready("is being stopped"), true, !state.serves_after_signal)
+                Event::Stopping { is_late: Instant::now() + LAST_MOMENTS > until }
             }
-            Some((State::Paused, _)) => (not_ready("is paused"), false, true),
-            Some((_, Health::Failing(how))) => (Some(Fault::Unhealthy(how.clone())), false, false),
-            Some((_, Health::Starting)) => (not_ready("has not passed its HEALTHCHECK yet"), false, false),
-            Some((_, Health::Fine)) => (None, false, false),
+            Some((State::Paused, _)) => Event::EngineSaid(health::Engine::Paused),
+            Some((_, Health::Failing(_) | Health::Starting)) => Event::EngineSaid(health::Engine::Doubted),
+            Some((_, Health::Fine)) => Event::EngineSaid(health::Engine::Fine),
         };
-        (state.doubt, state.is_stopping) = (doubt, is_stopping);
-        std::mem::replace(&mut state.takes_no_calls, takes_no_calls) != takes_no_calls
+        let health = &mut self.worker.state().health;
+        let took_calls = health.takes_calls();
+        health.apply(event, Instant::now());
+        health.takes_calls() != took_calls
     }
 
     pub(super) fn is_well(&self) -> bool {
         let state = self.worker.state();
-        self.stage == Stage::Ready && state.doubt.is_none() && state.unhealthy.is_none()
+        self.stage == Stage::Ready && !state.health.is_doubted() && state.health.is_ready()
     }
 }
 
 impl Pool {
     fn takes_calls(&self) -> bool {
-        self.ready().any(|it| !it.worker.state().takes_no_calls)
+        self.ready().any(|it| it.worker.state().health.takes_calls())
     }
 
     /// Makes a copy for a run of a container that has none. A run that has crashed already gets one for its error.
@@ -382,8 +377,8 @@ impl Pool {
             let is_needed =
                 record.well_at.is_some() && container.address.is_some() && !self.ready().any(Member::is_well);
             let is_new = container.role != Role::Member;
-            copy.worker.state().gate =
-                if is_needed { None } else { gate(container, self.run.program.protocol, is_new) };
+            let gate = if is_needed { None } else { gate(container, self.run.program.protocol, is_new) };
+            copy.worker.note(Event::Gated(gate));
         }
         let is_ready = container.state == State::Running && copy.is_some_and(Member::is_well);
         if is_ready && container.health == Health::Fine {

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use wardkeep_proto::Error;
 use wardkeep_server::upstream::PROBE_IS_REDIRECTED;
 
-use crate::serving::{copies::Worker, upstream::Fault};
+use crate::serving::{copies::Worker, health::Failure, upstream::Fault};
 
 /// How long operators see a problem that was over at once.
 pub(super) const SHOWN_FOR: Duration = Duration::from_secs(60);
@@ -57,14 +57,13 @@ pub(super) struct Wording {
 
 pub(super) fn describe(facts: &Facts<'_>) -> Wording {
     let is_well = |worker: &&&Worker| {
-        let is_out =
-            |(fault, since): &(Fault, Instant)| *fault != Fault::Silent && since.elapsed() > SHOWN_AFTER;
-        let state = worker.state();
-        !state.unhealthy.as_ref().is_some_and(is_out) && state.doubt.is_none()
+        let is_out = |it: &Failure| it.fault != Fault::Silent && it.since.elapsed() > SHOWN_AFTER;
+        let health = &worker.state().health;
+        !health.failed_checks().is_some_and(is_out) && !health.is_doubted()
     };
     let (ready, wanted) = (facts.ready.iter().filter(is_well).count(), facts.wanted);
     // What a container does while somebody stops it is no problem.
-    let stays = |worker: &&&Worker| !worker.state().is_stopping;
+    let stays = |worker: &&&Worker| !worker.state().health.is_stopping();
     let failed = facts.failed_start.map(|why| (why.to_owned(), true));
     let at_start = failed
         .or_else(|| facts.starting.iter().filter(stays).find_map(|it| wrong_at_start(it, facts.slow_start)));
@@ -77,7 +76,8 @@ pub(super) fn describe(facts: &Facts<'_>) -> Wording {
         .or_else(|| facts.ready.iter().filter(stays).find_map(|it| recent_fault(it)))
         .or_else(|| facts.worse.map(str::to_owned))
         .or_else(|| Some(facts.incident.filter(|(_, at)| at.elapsed() < SHOWN_FOR)?.0.clone()));
-    let waits_for = facts.starting.iter().find_map(|it| Some(it.state().unhealthy.clone()?.0));
+    let waits_for =
+        facts.starting.iter().find_map(|it| Some(it.state().health.failed_checks()?.fault.clone()));
     let status = match waits_for.filter(|_| problem.is_none()) {
         Some(Fault::NotListening(_)) => {
             format!("{ready} of {wanted} copies ready; a new one does not listen yet")
@@ -97,7 +97,7 @@ pub(super) fn describe(facts: &Facts<'_>) -> Wording {
 
 /// What has kept a new copy from being ready for some time, and what to do about it.
 fn waits_at_start(worker: &Worker) -> Option<String> {
-    let (fault, _) = worker.state().unhealthy.clone()?;
+    let fault = worker.state().health.failed_checks()?.fault.clone();
     if worker.started.at.elapsed() < NOTICE_AFTER {
         return None;
     }
@@ -121,7 +121,7 @@ pub(super) fn why_ended(error: Option<&Error>) -> &str {
 
 /// What is wrong with a copy that starts, and whether it is hopeless to wait for it.
 pub(super) fn wrong_at_start(worker: &Worker, slow: Duration) -> Option<(String, bool)> {
-    let (fault, since) = worker.state().unhealthy.clone()?;
+    let Failure { fault, since } = worker.state().health.failed_checks()?.clone();
     let (shown_after, hopeless_after) = match fault {
         Fault::NotListening(_) | Fault::Silent | Fault::NotReady(_) | Fault::Closed => (slow, slow),
         Fault::WrongPort { .. } | Fault::ClosedPort(_) => (SHOWN_AFTER, slow / 3),
@@ -134,20 +134,17 @@ pub(super) fn wrong_at_start(worker: &Worker, slow: Duration) -> Option<(String,
 /// What is wrong with a copy that has been ready.
 fn wrong_in_service(worker: &Worker) -> Option<String> {
     let state = worker.state();
-    if state.is_frozen {
+    if state.health.is_frozen() {
         return Some(format!("{worker} is frozen: it neither answers nor uses the processor"));
     }
-    let is_excused = |fault: &Fault, since: &Instant| match fault {
+    let Failure { fault, since } = state.health.failed_checks()?;
+    let is_excused = match fault {
         // All its threads may be busy with calls.
         Fault::Silent => !state.calls.is_empty() || state.total_calls > 0 && since.elapsed() < BUSY_FOR,
         Fault::NotListening(_) => state.may_be_finishing(),
         _ => false,
     };
-    let unhealthy = state
-        .unhealthy
-        .as_ref()
-        .filter(|(fault, since)| since.elapsed() > SHOWN_AFTER && !is_excused(fault, since));
-    unhealthy.map(|(fault, _)| format!("{worker} {fault}"))
+    (since.elapsed() > SHOWN_AFTER && !is_excused).then(|| format!("{worker} {fault}"))
 }
 
 /// What has lately gone wrong in a call to a copy. That may be over, so it must not hide what is wrong with another.
@@ -156,8 +153,7 @@ fn recent_fault(worker: &Worker) -> Option<String> {
     // Calls may find out before we do that somebody stops a container.
     let shown = if worker.container().is_some() { SHOWN_AFTER..SHOWN_FOR } else { Duration::ZERO..SHOWN_FOR };
     // A process that is about to exit stops listening first, and a silent one may be busy. If it stays so, its checks say that.
-    let of_call =
-        state.fault.as_ref().filter(|(fault, _)| !matches!(fault, Fault::NotListening(_) | Fault::Silent));
-    let (fault, _) = of_call.filter(|(_, at)| shown.contains(&at.elapsed()))?;
-    Some(format!("{worker} {fault}"))
+    let Failure { fault, since } = state.health.last_failed_call()?;
+    let is_telling = !matches!(fault, Fault::NotListening(_) | Fault::Silent);
+    (is_telling && shown.contains(&since.elapsed())).then(|| format!("{worker} {fault}"))
 }

@@ -116,7 +116,7 @@ impl Pool {
 
     /// Makes room for the replacement of each copy that looks frozen, but may still finish its calls.
     fn retire_silent_copies(&mut self) {
-        let is_silent = |it: &Member| it.stage == Stage::Ready && it.worker.state().is_given_up;
+        let is_silent = |it: &Member| it.stage == Stage::Ready && it.worker.state().health.is_given_up();
         while let Some(index) = self.members.iter().position(is_silent) {
             let leaving = self.members.iter().filter(|it| it.stage == Stage::Leaving).count();
             if leaving >= self.run.serve.copies.max(MAX_SILENT_COPIES) {

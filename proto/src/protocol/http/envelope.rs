@@ -1,355 +1,187 @@
-//! An HTTP request or reply as the body of a gRPC call.
+//! An HTTP [`message`](super::message) on the wire between a proxy and a node, as the body of a gRPC call.
 //!
-//! Each message is a [`Part`]. The first has the head, and as much of the body as had arrived. The application's headers are
+//! The body is made of [`Part`]s. The first has the head, and as much of the content as had arrived. The application's headers are
 //! inside it, so they never mix with ours.
 //!
-//! The head of a reply's envelope says how the request has ended ([`write_ending`](super::write_ending)), and the body follows
-//! although that is a gRPC status. After `100 Continue`, the trailers say it instead. Other trailers mean that the reply has broken off.
+//! The head of a reply's envelope says how the request has ended, and the body follows although that is a gRPC status. After
+//! `100 Continue`, the trailers say it instead. Other trailers mean that the reply has broken off.
 
-use std::{
-    future::poll_fn,
-    pin::Pin,
-    task::{Context, Poll, ready},
-    time::Duration,
-};
+mod parts;
 
-use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use http::{HeaderMap, HeaderName, HeaderValue};
-use http_body::{Body as HttpBody, Frame, SizeHint};
-use http_body_util::{BodyExt as _, Full};
-use memchr::memchr_iter;
-use prost::Message as _;
-use tokio::time::timeout;
+use std::{future::pending, sync::Arc};
+
+use futures_util::{FutureExt as _, StreamExt as _, future::ready, stream};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, uri::PathAndQuery};
+use http_body::Frame;
+use http_body_util::{BodyStream, Full, StreamBody};
+use tokio::sync::oneshot;
 use tonic::{Status, body::Body};
 
-use crate::{
-    error::ERROR_ID_KEY,
-    protocol::http::{FORWARDED_FOR, FORWARDED_HOST, FORWARDED_PROTO},
+use self::parts::{Content, Direction, Reader, body_of, malformed};
+pub use self::parts::{Part, first_part, read_fields, write_fields};
+use super::{
+    OTHER_ROUTES,
+    message::{HttpReply, HttpRequest, later, whole_content},
+    write_failure,
 };
+use crate::headers::{COPY, GRPC_STATUS, HTTP_STATUS, SAFE, find_header};
 
-/// The flag and the length in front of a gRPC message.
-const PREFIX_BYTES: usize = 5;
+/// Lets the body of a request follow, when the node has said `100 Continue`.
+#[derive(Default)]
+pub struct Withheld(Option<oneshot::Sender<()>>);
 
-/// We send parts of less than half that.
-const MAX_PART_BYTES: usize = 2 << 20;
-
-type Polled = Poll<Option<Result<Frame<Bytes>, Status>>>;
-
-/// A message of an envelope. Nodes and proxies of different releases exchange it, so its tags must not change.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct Part {
-    /// In the head of a request.
-    #[prost(bytes = "bytes", tag = "1")]
-    pub method: Bytes,
-    /// In the head of a request: the path and the query.
-    #[prost(bytes = "bytes", tag = "2")]
-    pub target: Bytes,
-    /// In the head of a reply. 100 asks for the body of the request, and the real head follows.
-    #[prost(uint32, tag = "3")]
-    pub status: u32,
-    /// In a head. See [`write_fields`].
-    #[prost(bytes = "bytes", tag = "4")]
-    pub headers: Bytes,
-    /// Bytes of the body, or of the connection after an upgrade.
-    #[prost(bytes = "bytes", tag = "5")]
-    pub data: Bytes,
-    /// In the last part. See [`write_fields`].
-    #[prost(bytes = "bytes", tag = "6")]
-    pub trailers: Bytes,
-    /// Without such a part, the message has broken off.
-    #[prost(bool, tag = "7")]
-    pub is_last: bool,
+/// Whether the proxy has found the request in an envelope with these headers safe.
+pub fn is_marked_safe(envelope: &HeaderMap) -> bool {
+    find_header(envelope, &SAFE).is_some()
 }
 
-impl Part {
-    /// The part as a gRPC message.
-    pub fn framed(&self) -> Bytes {
-        let length = self.encoded_len();
-        let mut message = Vec::with_capacity(PREFIX_BYTES + length);
-        message.put_u8(0);
-        message.put_u32(length as u32);
-        self.encode_raw(&mut message);
-        message.into()
+/// Makes a call the envelope of its `request`.
+pub fn seal_request(call: &mut Request<Body>, request: &HttpRequest) -> Withheld {
+    if request.is_safe {
+        call.headers_mut().insert(SAFE, HeaderValue::from_static("1"));
     }
-
-    /// The first part of an envelope that is in memory.
-    pub fn first_of(envelope: &[u8]) -> Option<Self> {
-        Self::decode(crate::framing::messages(envelope).next()?).ok()
+    let mut rest = std::mem::take(call.body_mut());
+    let mut withheld = Withheld::default();
+    if request.expects_continue() {
+        let (release, released) = oneshot::channel();
+        withheld = Withheld(Some(release));
+        // If the program replies without the body, the end of that reply ends this, too.
+        rest = later(async { if released.await.is_ok() { rest } else { pending().await } });
     }
-
-    /// The path of a request.
-    pub fn path(&self) -> &str {
-        let path = self.target.split(|byte| *byte == b'?').next().unwrap_or_default();
-        str::from_utf8(path).unwrap_or_default()
-    }
-
-    /// Adds what a body gives within `patience`, until there are `limit` bytes.
-    ///
-    /// # Errors
-    /// Fails if the body does.
-    pub async fn fill<B>(&mut self, body: &mut B, limit: usize, patience: Duration) -> Result<(), B::Error>
-    where
-        B: HttpBody<Data = Bytes> + Unpin,
-    {
-        self.is_last = body.is_end_stream();
-        if self.is_last || limit == 0 {
-            return Ok(());
-        }
-        let read = async {
-            while !self.is_last && self.data.len() < limit {
-                let frame = body.frame().await.transpose()?;
-                self.add(frame, body.is_end_stream());
-            }
-            Ok(())
-        };
-        timeout(patience, read).await.unwrap_or(Ok(()))
-    }
-
-    /// Adds the next frame of a body. `None` is its end.
-    fn add(&mut self, frame: Option<Frame<Bytes>>, is_end: bool) {
-        self.is_last = true;
-        match frame.map(Frame::into_data) {
-            Some(Ok(data)) => {
-                self.data = joined(std::mem::take(&mut self.data), data);
-                self.is_last = is_end;
-            }
-            Some(Err(frame)) => self.trailers = frame.trailers_ref().map(write_fields).unwrap_or_default(),
-            None => {}
-        }
-    }
-
-    /// An envelope with this part, and then the rest of a body. `broken` makes the error if that fails.
-    pub fn followed_by<B>(self, rest: B, broken: fn(B::Error) -> Status) -> Body
-    where
-        B: HttpBody<Data = Bytes> + Send + Unpin + 'static,
-    {
-        if self.is_last {
-            return Body::new(Full::new(self.framed()));
-        }
-        Body::new(Wrapped { first: Some(self.framed()), rest: Some(rest), broken })
-    }
+    *call.body_mut() =
+        body_of(first_part(request).into(), (!request.is_whole).then_some(rest), Direction::Request);
+    withheld
 }
 
-fn joined(before: Bytes, more: Bytes) -> Bytes {
-    if before.is_empty() {
-        return more;
-    }
-    // After the first time, this takes the buffer back without a copy.
-    let mut both = BytesMut::from(before);
-    both.extend_from_slice(&more);
-    both.freeze()
-}
-
-/// Writes headers or trailers as lines of `name:value`. No value can have a line feed.
-pub fn write_fields(fields: &HeaderMap) -> Bytes {
-    let size = fields.iter().map(|(name, value)| name.as_str().len() + value.len() + 2).sum();
-    let mut lines = Vec::with_capacity(size);
-    for (name, value) in fields {
-        lines.extend_from_slice(name.as_str().as_bytes());
-        lines.push(b':');
-        lines.extend_from_slice(value.as_bytes());
-        lines.push(b'\n');
-    }
-    lines.into()
-}
-
-/// Reads what [`write_fields`] has written.
+/// Takes a request out of its envelope. The receiver completes when its caller is to be told `100 Continue`.
 ///
 /// # Errors
-/// Fails if a name or a value is not valid.
-pub fn read_fields(lines: &Bytes) -> Result<HeaderMap, Status> {
-    let read = || {
-        let mut fields = HeaderMap::try_with_capacity(memchr_iter(b'\n', lines).count()).ok()?;
-        let mut start = 0;
-        for end in memchr_iter(b'\n', lines).chain([lines.len()]) {
-            let line = &lines[start..end];
-            start = end + 1;
-            if line.is_empty() {
-                continue;
-            }
-
-            let colon = line.iter().position(|byte| *byte == b':')?;
-            let name = field_name(&line[..colon])?;
-            let value = HeaderValue::from_maybe_shared(lines.slice_ref(&line[colon + 1..])).ok()?;
-            fields.try_append(name, value).ok()?;
-        }
-        Some(fields)
+/// Fails if the envelope breaks off or is not valid.
+pub async fn open_request(call: &mut Request<Body>) -> Result<oneshot::Receiver<()>, Status> {
+    let mut reader = Reader::new(std::mem::take(call.body_mut()));
+    let first = reader.next().await?;
+    let rest = Content::after(&first, reader)?;
+    let is_whole = first.is_last && first.trailers.is_empty();
+    let request = HttpRequest {
+        method: Method::from_bytes(&first.method).map_err(|_| malformed("it has no verb"))?,
+        target: PathAndQuery::from_maybe_shared(first.target)
+            .map_err(|_| malformed("its path is not valid"))?,
+        headers: read_fields(&first.headers)?,
+        data: first.data,
+        is_whole,
+        is_safe: is_whole && is_marked_safe(call.headers()),
     };
-    read().ok_or_else(|| malformed("a header is not valid"))
+
+    let (wants_body, is_body_wanted) = oneshot::channel();
+    *call.body_mut() = Body::new(rest);
+    if request.expects_continue() {
+        let rest = std::mem::take(call.body_mut());
+        *call.body_mut() = later(async {
+            _ = wants_body.send(());
+            rest
+        });
+    }
+    call.extensions_mut().insert(Arc::new(request));
+    Ok(is_body_wanted)
 }
 
-/// A name that is not standard needs memory of its own, unless it is one of those that each request has.
-fn field_name(name: &[u8]) -> Option<HeaderName> {
-    match name {
-        b"x-forwarded-for" => Some(FORWARDED_FOR),
-        b"x-forwarded-host" => Some(FORWARDED_HOST),
-        b"x-forwarded-proto" => Some(FORWARDED_PROTO),
-        _ => HeaderName::from_bytes(name).ok(),
+/// Puts a program's reply into its envelope. An error of ours stays as it is.
+pub fn seal_reply(mut reply: Response<Body>) -> Response<Body> {
+    let Some(head) = reply.extensions_mut().remove::<HttpReply>() else { return reply };
+    write_head(reply.headers_mut(), head.status, head.copy);
+    reply.headers_mut().entry(GRPC_STATUS).or_insert(HeaderValue::from_static("0"));
+
+    let whole = whole_content(reply.body_mut());
+    let first = Part {
+        status: head.status.as_u16().into(),
+        headers: write_fields(&head.headers),
+        is_last: whole.is_some(),
+        data: whole.unwrap_or_default(),
+        ..Part::default()
+    };
+    reply.map(|rest| body_of(first.framed(), (!first.is_last).then_some(rest), Direction::Reply))
+}
+
+/// The envelope of a request whose body a `copy` wants. It says `100 Continue`, and then what the program has replied.
+pub fn seal_after_continue(
+    copy: u32,
+    reply: impl Future<Output = Response<Body>> + Send + 'static,
+) -> Response<Body> {
+    let go_on = Part { status: StatusCode::CONTINUE.as_u16().into(), ..Part::default() };
+    let frames = reply.map(|reply| {
+        let (head, body) = seal_reply(reply).into_parts();
+        BodyStream::new(body).chain(stream::once(ready(Ok(Frame::trailers(head.headers)))))
+    });
+    let frames = stream::once(ready(Ok(Frame::data(go_on.framed())))).chain(frames.flatten_stream());
+
+    let mut envelope = Response::new(Body::new(StreamBody::new(frames)));
+    write_head(envelope.headers_mut(), StatusCode::CONTINUE, Some(copy));
+    envelope
+}
+
+fn write_head(envelope: &mut HeaderMap, status: StatusCode, copy: Option<u32>) {
+    envelope.insert(HTTP_STATUS, status.as_u16().into());
+    if let Some(copy) = copy {
+        envelope.insert(COPY, copy.into());
     }
 }
 
-/// The error of an envelope that none of our programs has made.
-pub fn malformed(what: &str) -> Status {
-    Status::invalid_argument(format!("this is no HTTP message: {what}"))
-}
-
-/// It has the ID of the error in the trailers of the envelope.
-fn cut_short(trailers: Option<&HeaderMap>) -> Status {
-    let mut status = Status::unavailable("the HTTP message was cut short");
-    if let Some(id) = trailers.and_then(|it| it.get(ERROR_ID_KEY)?.to_str().ok()?.parse().ok()) {
-        status.metadata_mut().insert(ERROR_ID_KEY, id);
+/// Takes a program's reply out of its envelope. An error of ours stays as it is.
+///
+/// # Errors
+/// Fails if the envelope breaks off before the head of that reply, or is not valid.
+pub async fn open_reply(envelope: Response<Body>, withheld: Withheld) -> Result<Response<Body>, Status> {
+    if find_header(envelope.headers(), &HTTP_STATUS).is_none() {
+        return Ok(envelope);
     }
-    status
-}
+    let (mut outer, body) = envelope.into_parts();
+    let mut reader = Reader::new(body);
+    let mut first = reader.next().await?;
 
-/// The body of an envelope, made from that of an HTTP message.
-struct Wrapped<B: HttpBody> {
-    first: Option<Bytes>,
-    /// `None` after its end.
-    rest: Option<B>,
-    broken: fn(B::Error) -> Status,
-}
-
-impl<B: HttpBody<Data = Bytes> + Unpin> HttpBody for Wrapped<B> {
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
-        let this = &mut *self;
-        if let Some(first) = this.first.take() {
-            return Poll::Ready(Some(Ok(Frame::data(first))));
+    if first.status == 100 {
+        if let Withheld(Some(release)) = withheld {
+            _ = release.send(());
         }
-        let Some(rest) = &mut this.rest else { return Poll::Ready(None) };
-        let frame = ready!(Pin::new(&mut *rest).poll_frame(cx)).transpose().map_err(this.broken)?;
-        let mut part = Part::default();
-        part.add(frame, rest.is_end_stream());
-        if part.is_last {
-            this.rest = None;
-        }
-        Poll::Ready(Some(Ok(Frame::data(part.framed()))))
-    }
-}
-
-/// Reads the parts of an envelope.
-pub struct Reader {
-    body: Body,
-    unread: Bytes,
-    /// It is given out when the envelope has ended. Those who count the call have to see that end.
-    last: Option<Part>,
-    /// Those of the envelope.
-    pub trailers: Option<HeaderMap>,
-}
-
-impl Reader {
-    /// Reads the body of a gRPC call.
-    pub fn new(body: Body) -> Self {
-        Self { body, unread: Bytes::new(), last: None, trailers: None }
-    }
-
-    /// The next part. Do not ask for another after the last one.
-    ///
-    /// # Errors
-    /// Fails if the envelope breaks off or is not valid.
-    pub async fn next(&mut self) -> Result<Part, Status> {
-        poll_fn(|cx| self.poll_next(cx)).await
-    }
-
-    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Part, Status>> {
-        loop {
-            match self.take_part()? {
-                Some(part) if part.is_last => self.last = Some(part),
-                Some(part) => return Poll::Ready(Ok(part)),
-                None => {}
+        let next = reader.next().await;
+        outer.headers.extend(reader.take_trailers());
+        first = match next {
+            Ok(first) => first,
+            Err(_) if outer.headers.contains_key(GRPC_STATUS) => {
+                return Ok(Response::from_parts(outer, Body::empty()));
             }
-            let failure =
-                match ready!(Pin::new(&mut self.body).poll_frame(cx)).map(|it| it.map(Frame::into_data)) {
-                    Some(Ok(Ok(data))) => {
-                        self.unread = joined(std::mem::take(&mut self.unread), data);
-                        continue;
-                    }
-                    Some(Ok(Err(frame))) => {
-                        self.trailers = frame.into_trailers().ok();
-                        None
-                    }
-                    Some(Err(status)) => Some(status),
-                    None => None,
-                };
-            let broken_off = || failure.unwrap_or_else(|| cut_short(self.trailers.as_ref()));
-            return Poll::Ready(self.last.take().ok_or_else(broken_off));
-        }
+            Err(broken) => return Err(broken),
+        };
     }
 
-    fn take_part(&mut self) -> Result<Option<Part>, Status> {
-        let Some([_, length @ ..]) = self.unread.first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
-        let length = u32::from_be_bytes(*length) as usize;
-        if length > MAX_PART_BYTES || self.last.is_some() {
-            return Err(malformed("a part is too long, or follows the last one"));
-        }
-        if self.unread.len() < PREFIX_BYTES + length {
-            return Ok(None);
-        }
-        self.unread.advance(PREFIX_BYTES);
-        Part::decode(self.unread.split_to(length))
-            .map(Some)
-            .map_err(|_| malformed("a part cannot be decoded"))
+    let status = u16::try_from(first.status).ok().and_then(|status| StatusCode::from_u16(status).ok());
+    let head = HttpReply {
+        status: status.ok_or_else(|| malformed("it has no status"))?,
+        headers: read_fields(&first.headers)?,
+        copy: find_header(&outer.headers, &COPY).and_then(|id| id.to_str().ok()?.parse().ok()),
+        ..HttpReply::default()
+    };
+    // The trailers of a long reply come too late.
+    if find_header(&outer.headers, &GRPC_STATUS).is_none() {
+        write_failure(&mut outer.headers, &head, || OTHER_ROUTES.to_owned());
     }
-}
+    outer.extensions.insert(head);
 
-/// The body of an HTTP message, taken out of its envelope.
-pub struct Content {
-    data: Bytes,
-    trailers: Bytes,
-    /// `None` after the last part.
-    rest: Option<Box<Reader>>,
-}
-
-impl Content {
-    /// The body that begins in this part. `rest` is not needed if that is the last one.
-    pub fn new(first: &Part, rest: Option<Reader>) -> Self {
-        let rest = if first.is_last { None } else { rest.map(Box::new) };
-        Self { data: first.data.clone(), trailers: first.trailers.clone(), rest }
-    }
-}
-
-impl HttpBody for Content {
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
-        while self.data.is_empty()
-            && let Some(rest) = &mut self.rest
-        {
-            let part = ready!(rest.poll_next(cx))?;
-            self.data = part.data;
-            self.trailers = part.trailers;
-            if part.is_last {
-                self.rest = None;
-            }
-        }
-        if !self.data.is_empty() {
-            return Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut self.data)))));
-        }
-        let trailers = std::mem::take(&mut self.trailers);
-        Poll::Ready((!trailers.is_empty()).then(|| read_fields(&trailers).map(Frame::trailers)))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.rest.is_none() && self.data.is_empty() && self.trailers.is_empty()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        // A message with a length cannot have trailers in HTTP/1.1.
-        if self.rest.is_none() && self.trailers.is_empty() {
-            return SizeHint::with_exact(self.data.len() as u64);
-        }
-        SizeHint::default()
-    }
+    let body = if first.is_last && first.trailers.is_empty() {
+        Body::new(Full::new(first.data))
+    } else {
+        Body::new(Content::after(&first, reader)?.preceded_by(first.data))
+    };
+    Ok(Response::from_parts(outer, body))
 }
 
 #[cfg(test)]
 mod tests {
-    use futures_util::stream;
-    use http_body_util::StreamBody;
+    use std::time::Duration;
+
+    use bytes::Bytes;
+    use http::header;
+    use http_body_util::BodyExt as _;
+    use tokio::time::timeout;
 
     use super::*;
 
@@ -357,29 +189,91 @@ mod tests {
         Body::new(StreamBody::new(stream::iter(Vec::from_iter(frames.into_iter().map(Ok::<_, Status>)))))
     }
 
+    fn reply(status: StatusCode, body: Body) -> Response<Body> {
+        let mut reply = Response::new(body);
+        reply.extensions_mut().insert(HttpReply { status, ..HttpReply::default() });
+        reply
+    }
+
     async fn content(envelope: &[u8], chunk: usize) -> Result<(Bytes, Option<HeaderMap>), Status> {
-        let mut reader = Reader::new(body(envelope.chunks(chunk).map(|it| Frame::data(it.to_vec().into()))));
-        let collected = Content::new(&reader.next().await?, Some(reader)).collect().await?;
+        let mut reply = Response::new(body(envelope.chunks(chunk).map(|it| Frame::data(it.to_vec().into()))));
+        write_head(reply.headers_mut(), StatusCode::OK, None);
+        let collected = open_reply(reply, Withheld::default()).await?.into_body().collect().await?;
         let trailers = collected.trailers().cloned();
         Ok((collected.to_bytes(), trailers))
     }
 
     #[tokio::test]
     async fn a_message_arrives_whole_however_it_is_cut_or_fails() {
-        let trailers =
-            HeaderMap::from_iter([(http::header::ETAG, HeaderValue::from_bytes(b"a:\xff").unwrap())]);
-        let frames = ["one", "", "two", "three"].map(|text| Frame::data(text.into()));
-        let mut rest = body(frames.into_iter().chain([Frame::trailers(trailers.clone())]));
-        let mut first = Part { status: 200, ..Part::default() };
-        first.fill(&mut rest, 4, Duration::from_secs(60)).await.unwrap();
-        assert_eq!((&first.data[..], first.is_last), (&b"onetwo"[..], false));
-        let envelope = first.followed_by(rest, |status| status).collect().await.unwrap().to_bytes();
-        for size in 1..envelope.len() {
+        let trailers = HeaderMap::from_iter([(header::ETAG, HeaderValue::from_bytes(b"a:\xff").unwrap())]);
+        let texts = ["one".to_owned(), String::new(), "two".repeat(1_400), "three".to_owned()];
+        let frames = texts.clone().map(|text| Frame::data(text.into()));
+        let rest = body(frames.into_iter().chain([Frame::trailers(trailers.clone())]));
+
+        let envelope =
+            seal_reply(reply(StatusCode::OK, rest)).into_body().collect().await.unwrap().to_bytes();
+        for size in (1..60).chain(envelope.len() - 60..envelope.len()) {
             assert_eq!(
                 content(&envelope, size).await.unwrap(),
-                ("onetwothree".into(), Some(trailers.clone()))
+                (texts.concat().into(), Some(trailers.clone()))
             );
             content(&envelope[..size], 7).await.unwrap_err();
         }
+    }
+
+    #[test]
+    fn the_head_of_a_request_has_the_bytes_that_earlier_releases_send() {
+        let headers = HeaderMap::from_iter([(header::HOST, HeaderValue::from_static("a"))]);
+        let request = HttpRequest::get(PathAndQuery::from_static("/b?c"), headers);
+        assert_eq!(first_part(&request), b"\0\0\0\0\x16\x0a\x03GET\x12\x04/b?c\x22\x07host:a\n\x38\x01"[..]);
+    }
+
+    #[test]
+    fn the_head_of_a_request_is_encoded_like_any_other_part() {
+        let cookie = (header::COOKIE, HeaderValue::from_str(&"c".repeat(300)).unwrap());
+        let without_path = http::Uri::from_static("http://a?b").into_parts().path_and_query.unwrap();
+        for target in [PathAndQuery::from_static("/"), PathAndQuery::from_static("*"), without_path] {
+            for headers in [HeaderMap::new(), HeaderMap::from_iter([cookie.clone(), cookie.clone()])] {
+                for (data, is_whole) in [("", true), ("", false), ("body", true)] {
+                    let request = HttpRequest {
+                        data: data.into(),
+                        is_whole,
+                        ..HttpRequest::get(target.clone(), headers.clone())
+                    };
+                    let part = Part {
+                        method: "GET".into(),
+                        target: target.to_string().into(),
+                        headers: write_fields(&headers),
+                        data: data.into(),
+                        is_last: is_whole,
+                        ..Part::default()
+                    };
+                    assert_eq!(first_part(&request), part.framed());
+                }
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_body_is_read_only_after_the_program_has_asked_for_it() {
+        let headers = HeaderMap::from_iter([(header::EXPECT, HeaderValue::from_static("100-continue"))]);
+        let request =
+            HttpRequest { is_whole: false, ..HttpRequest::get(PathAndQuery::from_static("/"), headers) };
+        let mut call = Request::new(body([Frame::data("text".into())]));
+        let withheld = seal_request(&mut call, &request);
+        let mut is_body_wanted = open_request(&mut call).await.unwrap();
+        assert!(is_body_wanted.try_recv().is_err());
+
+        let mut upload = call.into_body();
+        assert!(timeout(Duration::from_secs(5), upload.frame()).await.is_err());
+        is_body_wanted.await.unwrap();
+
+        let echo = async {
+            reply(StatusCode::CREATED, Body::new(Full::new(upload.collect().await.unwrap().to_bytes())))
+        };
+        let opened = open_reply(seal_after_continue(7, echo), withheld).await.unwrap();
+        let head = HttpReply::of(&opened).unwrap();
+        assert_eq!((head.status, head.copy), (StatusCode::CREATED, Some(7)));
+        assert_eq!(opened.into_body().collect().await.unwrap().to_bytes(), "text");
     }
 }

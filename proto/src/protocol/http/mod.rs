@@ -8,6 +8,7 @@ pub mod assets;
 pub mod compare;
 pub mod envelope;
 pub mod hosts;
+pub mod message;
 pub mod routes;
 pub mod visit;
 
@@ -15,10 +16,11 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use percent_encoding::percent_decode_str;
 use tonic::Status;
 
+use self::message::HttpReply;
 use crate::{
     Error,
     error::{Code, OUTCOME_UNKNOWN},
-    headers::{GRPC_STATUS, HTTP_STATUS, RETRY_PUSHBACK, ROUTE, SAFE, find_header},
+    headers::{RETRY_PUSHBACK, ROUTE},
     patterns::{MOST_PATTERNS, fits},
 };
 
@@ -46,7 +48,7 @@ pub fn ward_of(service: &str) -> Option<&str> {
     service.strip_prefix(SERVICE_PREFIX)
 }
 
-/// Whether this is the path of an [`envelope`].
+/// Whether this is the path of a call that carries an HTTP request.
 #[inline]
 pub fn is_http(path: &str) -> bool {
     path.starts_with("/http+")
@@ -74,7 +76,7 @@ pub(super) fn route_of(path: &str) -> String {
     named_route(path).map_or_else(|| OTHER_ROUTES.to_owned(), routes::display)
 }
 
-/// The route in the path of an envelope, as [`routes::fold`] writes it.
+/// The route in the path of a call, as [`routes::fold`] writes it.
 pub fn named_route(path: &str) -> Option<&str> {
     Some(service_and_route(path).1).filter(|route| !route.is_empty())
 }
@@ -82,11 +84,6 @@ pub fn named_route(path: &str) -> Option<&str> {
 /// Whether a request may be hedged, repeated and shadowed, unless its path is [excepted](is_excepted).
 pub fn is_safe(method: &Method, has_body: bool, is_upgrade: bool) -> bool {
     [Method::GET, Method::HEAD, Method::OPTIONS].contains(method) && !has_body && !is_upgrade
-}
-
-/// Whether the proxy has found the request in an envelope with these headers safe.
-pub fn is_marked_safe(envelope: &HeaderMap) -> bool {
-    find_header(envelope, &SAFE).is_some()
 }
 
 /// Whether one of the patterns in `once` matches a path, however that is spelled. `/login/*` also matches `/login`.
@@ -139,45 +136,27 @@ pub fn check_paths(patterns: &[String]) -> Result<(), String> {
     }
 }
 
-/// Says in the head of an envelope how a request has ended. `route` returns its route.
+/// If a reply is no answer, says so in the headers of its `call`. `route` returns its route.
 ///
 /// 5xx is the server's failure. 429, and 503 with `Retry-After`, are refusals. All else is an answer.
-pub fn write_ending(
-    envelope: &mut HeaderMap,
-    status: StatusCode,
-    reply: &HeaderMap,
-    route: impl FnOnce() -> String,
-) {
-    let number = if status == StatusCode::OK {
-        const { HeaderValue::from_static("200") }
-    } else {
-        status.as_u16().into()
-    };
-    envelope.insert(HTTP_STATUS, number);
+pub fn write_failure(call: &mut HeaderMap, reply: &HttpReply, route: impl FnOnce() -> String) {
+    let status = reply.status;
     let code = match status.as_u16() {
         429 => {
             // It is about the caller. Another copy with a limit of its own must not undo that.
-            envelope.insert(RETRY_PUSHBACK, HeaderValue::from_static("-1"));
+            call.insert(RETRY_PUSHBACK, HeaderValue::from_static("-1"));
             Code::ResourceExhausted
         }
-        503 if reply.contains_key(header::RETRY_AFTER) => Code::ResourceExhausted,
+        503 if reply.headers.contains_key(header::RETRY_AFTER) => Code::ResourceExhausted,
         // Not UNAVAILABLE, after which a client asks the same copy again.
         500.. => Code::Unknown,
-        _ => {
-            envelope.insert(GRPC_STATUS, HeaderValue::from_static("0"));
-            return;
-        }
+        _ => return,
     };
     let route = route();
-    envelope.extend(route.parse().ok().map(|route| (ROUTE, route)));
+    call.extend(route.parse().ok().map(|route| (ROUTE, route)));
     // The message is percent-encoded, so its header is always valid.
     let _ = Status::new(code.into(), format!("{} was answered with {status}", routes::display(&route)))
-        .add_header(envelope);
-}
-
-/// The status of the program's reply in an envelope with these headers. `None` if the error is one of ours.
-pub fn status_in(envelope: &HeaderMap) -> Option<StatusCode> {
-    StatusCode::from_bytes(find_header(envelope, &HTTP_STATUS)?.as_bytes()).ok()
+        .add_header(call);
 }
 
 /// The gRPC code that stands for a 4xx reply. `None` for other statuses.
@@ -261,10 +240,11 @@ mod tests {
     #[test]
     fn a_status_is_an_answer_a_refusal_or_a_failure() {
         let code = |status: u16, reply: &[_]| {
-            let mut envelope = HeaderMap::new();
-            write_ending(&mut envelope, status.try_into().unwrap(), &map(reply), || "GET/".to_owned());
-            assert_eq!(status_in(&envelope).unwrap(), status);
-            Code::from(Status::from_header_map(&envelope).unwrap().code())
+            let mut call = HeaderMap::new();
+            let reply =
+                HttpReply { status: status.try_into().unwrap(), headers: map(reply), ..Default::default() };
+            write_failure(&mut call, &reply, || "GET/".to_owned());
+            Status::from_header_map(&call).map_or(Code::Ok, |it| it.code().into())
         };
         assert_eq!([101, 200, 304, 404].map(|status| code(status, &[])), [Code::Ok; 4]);
         assert_eq!([500, 502, 503].map(|status| code(status, &[])), [Code::Unknown; 3]);

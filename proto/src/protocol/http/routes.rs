@@ -132,7 +132,7 @@ impl Routes {
         Some(Self { other, named: HashMap::new(), candidates: HashMap::new(), halved_at: Duration::ZERO })
     }
 
-    /// The path of the envelope for a request, and whether that names its route.
+    /// The path of the call for a request, and whether that names its route.
     pub fn path(&mut self, route: &str) -> (Uri, bool) {
         let Some(named) = self.named.get_mut(route) else { return (self.other.clone(), false) };
         named.uses += 1;

@@ -1,12 +1,8 @@
 //! What the head of a request says about whether a deploy may send it again. Pure. Each guess errs towards leaving a request alone.
 
-use http::{HeaderMap, Method, header};
+use http::{HeaderMap, Method, header, uri::PathAndQuery};
 
-use super::{
-    envelope::{Part, read_fields},
-    items,
-    routes::fold,
-};
+use super::{items, message::HttpRequest, routes::fold};
 use crate::{affinity::COOKIE_PREFIX, headers::find_header};
 
 /// A header or a parameter with one of these in its name has a credential.
@@ -43,15 +39,6 @@ const LOGINS: [&str; 12] = [
 
 /// A shorter word is no token, however it looks.
 const MIN_TOKEN_BYTES: usize = 10;
-
-/// The head of a request.
-#[derive(Clone, Debug)]
-pub struct Visit {
-    /// Its verb and its target. `headers` counts in place of its own.
-    pub first: Part,
-    /// Those of the application.
-    pub headers: HeaderMap,
-}
 
 fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| !c.is_ascii_alphanumeric())
@@ -100,14 +87,9 @@ pub fn is_login(location: &str) -> bool {
     LOGINS.iter().any(|it| location.contains(it)) || has_word(&location, &["auth", "authenticate"])
 }
 
-impl Visit {
-    /// `None` if its headers are not valid.
-    pub fn of(first: Part) -> Option<Self> {
-        Some(Self { headers: read_fields(&first.headers).ok()?, first })
-    }
-
+impl HttpRequest {
     /// A `GET` of another target at the same site, by nobody in particular.
-    pub fn beside(&self, target: &str) -> Self {
+    pub fn beside(&self, target: PathAndQuery) -> Self {
         let mut headers = HeaderMap::new();
         for name in ["host", "accept", "x-forwarded-host", "x-forwarded-proto"] {
             // A copy, because the value shares its memory with the cookies.
@@ -115,29 +97,25 @@ impl Visit {
                 headers.insert(name, value);
             }
         }
-        let first =
-            Part { method: "GET".into(), target: target.to_owned().into(), is_last: true, ..Part::default() };
-        Self { first, headers }
-    }
-
-    /// Its path, without the query.
-    pub fn path(&self) -> &str {
-        self.first.path()
+        Self::get(target, headers)
     }
 
     /// Its route, without IDs.
     pub fn route(&self) -> String {
-        fold(&Method::from_bytes(&self.first.method).unwrap_or_default(), self.path())
+        fold(&self.method, self.path())
     }
 
     /// Whether it has a query.
     pub fn has_query(&self) -> bool {
-        self.first.target.contains(&b'?')
+        self.target.query().is_some()
     }
 
     fn has_parameter(&self, is_it: impl Fn(&str) -> bool) -> bool {
-        let target = String::from_utf8_lossy(&self.first.target);
-        target.split(['?', '&']).skip(1).any(|pair| is_it(pair.split('=').next().unwrap_or_default()))
+        self.target
+            .as_str()
+            .split(['?', '&'])
+            .skip(1)
+            .any(|pair| is_it(pair.split('=').next().unwrap_or_default()))
     }
 
     fn cookies(&self) -> impl Iterator<Item = &[u8]> {
@@ -167,7 +145,7 @@ impl Visit {
 
     /// Whether it looks like a long poll, or like another request of a connection that is made of those.
     pub fn is_long_poll(&self) -> bool {
-        names_long_poll(&String::from_utf8_lossy(&self.first.target))
+        names_long_poll(self.target.as_str())
             || self.has_parameter(|name| has_word(name, &POLL_PARAMETERS))
             || items(&self.headers, &header::HeaderName::from_static("prefer"))
                 .any(|it| it.starts_with(b"wait"))
@@ -176,22 +154,17 @@ impl Visit {
     /// Whether anybody might make this request, at any time.
     pub fn is_public(&self) -> bool {
         let has_secret = || self.has_session() || self.path().split('/').any(is_token);
-        self.first.method == "GET" && !self.has_query() && !has_secret() && !self.is_long_poll()
+        self.method == Method::GET && !self.has_query() && !has_secret() && !self.is_long_poll()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::protocol::http::envelope::read_fields;
 
-    fn get(target: &'static str, headers: &'static str) -> Visit {
-        Visit::of(Part {
-            method: "GET".into(),
-            target: target.into(),
-            headers: headers.into(),
-            ..Part::default()
-        })
-        .unwrap()
+    fn get(target: &'static str, headers: &'static str) -> HttpRequest {
+        HttpRequest::get(PathAndQuery::from_static(target), read_fields(&headers.into()).unwrap())
     }
 
     #[test]

@@ -90,7 +90,7 @@ fn take_if_slow(source: &mut Source) -> Option<(Body, mpsc::Sender<(Item, bool)>
     }
     let body = std::mem::take(body);
     let (frames, mut received) = mpsc::channel(1);
-    *source = Source::Relayed(Frames::new(stream::poll_fn(move |cx| received.poll_recv(cx)).boxed(), *left));
+    *source = Source::Relayed(Frames::new(stream::poll_fn(move |cx| received.poll_recv(cx)).boxed()));
     Some((body, frames))
 }
 

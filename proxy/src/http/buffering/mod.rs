@@ -15,7 +15,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::BoxStream};
 use http::{HeaderMap, header::CONTENT_LENGTH};
-use http_body::{Body, Frame, SizeHint};
+use http_body::{Body, Frame};
 use tonic::Status;
 
 pub(super) use self::{download::relieve, upload::receive};
@@ -35,13 +35,12 @@ type Item = Result<Frame<Bytes>, Status>;
 struct Frames {
     /// Each with whether it is the last.
     frames: BoxStream<'static, (Item, bool)>,
-    left: u64,
     has_ended: bool,
 }
 
 impl Frames {
-    fn new(frames: BoxStream<'static, (Item, bool)>, length: u64) -> Self {
-        Self { frames, left: length, has_ended: false }
+    fn new(frames: BoxStream<'static, (Item, bool)>) -> Self {
+        Self { frames, has_ended: false }
     }
 }
 
@@ -55,19 +54,11 @@ impl Body for Frames {
         }
         let next = ready!(self.frames.poll_next_unpin(cx));
         self.has_ended = next.as_ref().is_none_or(|(_, is_last)| *is_last);
-
-        let item = next.map(|(item, _)| item);
-        let data = item.as_ref().and_then(|it| it.as_ref().ok()?.data_ref());
-        self.left = self.left.saturating_sub(data.map_or(0, Bytes::len) as u64);
-        Poll::Ready(item)
+        Poll::Ready(next.map(|(item, _)| item))
     }
 
     fn is_end_stream(&self) -> bool {
         self.has_ended
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(self.left)
     }
 }
 

@@ -42,7 +42,7 @@ pub(in crate::http) async fn receive(rest: Body, length: u64) -> Result<Body, St
     }
 
     let frames = stream::unfold(upload, async |mut upload| Some((upload.next().await?, upload)));
-    Ok(Body::new(Frames::new(frames.boxed(), length)))
+    Ok(Body::new(Frames::new(frames.boxed())))
 }
 
 impl Upload {

@@ -2,7 +2,10 @@
 
 use prost_reflect::DynamicMessage;
 use serde_json::{Value as Json, json};
-use similar::TextDiff;
+use similar::{
+    algorithms::{Capture, Compact, Replace, myers},
+    group_diff_ops,
+};
 use wardkeep_console::operator::{
     exit::Failure,
     out::Out,
@@ -109,13 +112,16 @@ fn short_lines(text: &str) -> Vec<&str> {
 
 fn diff(old: &str, new: &str) -> Vec<String> {
     let [old, new] = [old, new].map(short_lines);
-    let diff = TextDiff::from_slices(&old, &new);
+    // Not `TextDiff`, which would add each of its algorithms to the command: a megabyte.
+    let mut found = Compact::new(Replace::new(Capture::new()), &old, &new);
+    let Ok(()) = myers::diff(&mut found, &old, 0..old.len(), &new, 0..new.len());
+
     let mut lines = Vec::new();
-    for hunk in diff.grouped_ops(1) {
+    for hunk in group_diff_ops(found.into_inner().into_inner().into_ops(), 1) {
         if !lines.is_empty() {
             lines.push("  ...".to_owned());
         }
-        for change in hunk.iter().flat_map(|op| diff.iter_changes(op)) {
+        for change in hunk.iter().flat_map(|op| op.iter_changes(&old, &new)) {
             lines.push(format!("{} {:.LONG_LINE_BYTES$}", change.tag(), clean(change.value().trim_end())));
         }
     }

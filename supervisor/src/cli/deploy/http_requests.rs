@@ -2,16 +2,12 @@
 
 use std::{collections::BTreeMap, fs::File, path::Path};
 
-use http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
+use http::{HeaderMap, HeaderName, HeaderValue, header, uri::PathAndQuery};
 use serde::Deserialize;
 use url::{Position, Url};
 use wardkeep_config::input;
 use wardkeep_proto::{
-    protocol::http::{
-        envelope::{Part, write_fields},
-        is_excepted, remove_hop_by_hop,
-        visit::Visit,
-    },
+    protocol::http::{envelope::write_fields, is_excepted, message::HttpRequest, remove_hop_by_hop},
     v1::SuppliedRequest,
 };
 use wardkeep_server::deploys::{MAX_SUPPLIED, MAX_SUPPLIED_BYTES};
@@ -110,7 +106,7 @@ impl Line {
             Url::parse(&if is_path { format!("http://localhost{address}") } else { address.to_owned() });
         let url = url.ok().filter(|it| matches!(it.scheme(), "http" | "https")).ok_or(FORM)?;
         let target = url[Position::BeforePath..Position::AfterQuery].to_owned();
-        target.parse::<Uri>().map_err(|why| format!("{why}; {FORM}"))?;
+        let parsed: PathAndQuery = target.parse().map_err(|why| format!("{why}; {FORM}"))?;
         if method != "GET" && method != "HEAD" {
             return Err(format!(
                 "both releases get each request many times, so it must be a GET or HEAD, not {method:.20}"
@@ -125,7 +121,7 @@ impl Line {
         let host = (!is_path)
             .then(|| ("host".to_owned(), url[Position::BeforeHost..Position::AfterPort].to_owned()));
         let headers = headers(host.into_iter().chain(self.headers.unwrap_or_default()))?;
-        let visit = Visit { first: Part { target: target.clone().into(), ..Part::default() }, headers };
+        let visit = HttpRequest::get(parsed, headers);
         if visit.is_long_poll() {
             return Err(
                 "this looks like a long poll, which would take messages from its user; remove the line"

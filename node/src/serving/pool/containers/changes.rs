@@ -35,7 +35,7 @@ impl Containers {
                 .borrow()
                 .is_some_and(|leave| leave.since.elapsed() + LAST_OF_DRAIN < leave.patience);
             let state = member.worker.state();
-            let answers = state.offer.is_some() && state.unhealthy.is_none() && !state.takes_no_calls;
+            let answers = state.health.is_ready() && state.health.takes_calls();
             awaits_restart
                 && has_time
                 && answers
@@ -62,7 +62,8 @@ impl Containers {
         let Some(index) = copy else { return };
         let worker = pool.members[index].worker.clone();
         let run = pool.run.clone();
-        let grace = if is_paused || worker.state().is_frozen { Duration::ZERO } else { run.spec.grace };
+        let grace =
+            if is_paused || worker.state().health.is_frozen() { Duration::ZERO } else { run.spec.grace };
         if change == Change::Remove {
             pool.pass_on_sessions(index);
         }

@@ -37,7 +37,7 @@ pub(super) fn diagnose(
 ) -> Diagnosis {
     let (broken, is_frozen, activity) = copy.map_or((None, false, Activity::Idle), |copy| {
         let state = copy.worker.state();
-        (state.broken.clone(), state.is_frozen, state.activity)
+        (state.health.restart_reason().cloned(), state.health.is_frozen(), state.activity)
     });
     // It may be importing or recovering its data.
     let has_check = !container.check_interval.is_zero() || container.health != Health::Fine;

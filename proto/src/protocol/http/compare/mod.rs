@@ -14,15 +14,13 @@ use std::{
 
 use flate2::read::{MultiGzDecoder, ZlibDecoder};
 use http::{HeaderMap, header};
-use prost::Message as _;
 use url::Url;
 
 use super::{
     assets::Links,
-    envelope::{Part, read_fields},
-    visit::Visit,
+    message::{HttpReply, HttpRequest},
 };
-use crate::{fields::SHAPE, framing::messages, v1::DifferenceKind as Kind};
+use crate::{fields::SHAPE, v1::DifferenceKind as Kind};
 
 const STATUS: &str = "@status";
 const REPLY: &str = "@reply";
@@ -54,12 +52,9 @@ pub struct Reply {
 }
 
 impl Reply {
-    /// Reads the body of an envelope. `None` if that is not complete, or its content cannot be decompressed.
-    pub fn read(envelope: &[u8]) -> Option<Self> {
-        let parts = messages(envelope).map(Part::decode).collect::<Result<Vec<_>, _>>().ok()?;
-        let first = parts.first().filter(|_| parts.last().is_some_and(|last| last.is_last))?;
-        let headers = read_fields(&first.headers).ok()?;
-        let sent = Vec::from_iter(parts.iter().map(|part| &part.data[..])).concat();
+    /// `None` if what was `sent` cannot be decompressed.
+    pub fn read(head: &HttpReply, sent: Vec<u8>) -> Option<Self> {
+        let headers = head.headers.clone();
         let encoding = headers.get(header::CONTENT_ENCODING).map(|it| it.as_bytes().to_ascii_lowercase());
         let content = match encoding.as_deref() {
             _ if sent.is_empty() => sent,
@@ -68,7 +63,7 @@ impl Reply {
             Some(b"deflate") => decompressed(ZlibDecoder::new(&sent[..]))?,
             Some(_) => return None,
         };
-        Some(Self { status: first.status, headers, content })
+        Some(Self { status: head.status.as_u16().into(), headers, content })
     }
 
     /// Such as `text/html`.
@@ -192,7 +187,7 @@ impl Reply {
     }
 
     /// What it leads a browser to, as the reply to this request.
-    pub fn links(&self, request: &Visit) -> Option<Links> {
+    pub fn links(&self, request: &HttpRequest) -> Option<Links> {
         let host = request.headers.get(header::HOST)?.to_str().ok()?;
         let url = Url::parse(&format!("http://{host}{}", request.path())).ok()?;
         if (300..400).contains(&self.status) {
@@ -218,10 +213,12 @@ mod tests {
     use std::io::Write as _;
 
     use super::*;
+    use crate::protocol::http::envelope::read_fields;
 
     fn reply(status: u32, headers: &str, content: impl Into<Vec<u8>>) -> Reply {
-        let (headers, data) = (headers.to_owned().into(), content.into().into());
-        Reply::read(&Part { status, headers, data, is_last: true, ..Part::default() }.framed()).unwrap()
+        let status = u16::try_from(status).unwrap().try_into().unwrap();
+        let headers = read_fields(&headers.to_owned().into()).unwrap();
+        Reply::read(&HttpReply { status, headers, ..HttpReply::default() }, content.into()).unwrap()
     }
 
     fn names(one: &Reply, other: &Reply) -> String {

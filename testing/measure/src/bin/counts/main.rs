@@ -1,5 +1,5 @@
 //! Counts the instructions of the hot paths under callgrind and compares them with `bench/counts.json`:
-//! `cargo run --release -p wardkeep-measure`. Other work on the machine does not change such counts. `--update`
+//! `.ci/run counts`. Other work on the machine does not change such counts. `--update`
 //! replaces the counts in the file.
 #![forbid(unsafe_code)]
 
@@ -8,7 +8,10 @@ mod work;
 use std::{env, error::Error, fs, path::Path, process::Command};
 
 use clap::Parser;
-use wardkeep_measure::counts::{self, Counts};
+use wardkeep_measure::{
+    counts::{self, Counts},
+    report,
+};
 
 /// Compares the instruction counts of the hot paths with those in bench/counts.json
 #[derive(Parser)]
@@ -33,6 +36,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         let out = folder.path().join(piece.name);
         now.insert(piece.name.to_owned(), count(piece, &out)?);
     }
+    now.extend(count_requests()?);
     if args.update {
         counts::keep(&now)?;
     }
@@ -52,6 +56,16 @@ fn main() -> Result<(), Box<dyn Error>> {
         counts::file().file_name().unwrap_or_default().display(),
     )
     .into())
+}
+
+/// Counts a request through the `wardkeep` command that has been built beside this program.
+fn count_requests() -> Result<Counts, Box<dyn Error>> {
+    let wardkeep = env::current_exe()?.with_file_name("wardkeep");
+    let ran = Command::new(report::path("testing/steps/counts/instructions.py")).arg(wardkeep).output()?;
+    if !ran.status.success() {
+        return Err(format!("requests could not be counted: {}", String::from_utf8_lossy(&ran.stderr)).into());
+    }
+    Ok(serde_json::from_slice(&ran.stdout)?)
 }
 
 /// Runs a piece of work under callgrind. Only instructions within the function `piece.within` count.

@@ -41,7 +41,7 @@ const WARDS: u32 = 1_000;
 
 pub(crate) const PIECES: &[Piece] = &[
     Piece { name: "pulse", within: MEASURED, run: pulse },
-    Piece { name: "pick", within: "*members::Members*::order", run: || calls(ReplicationPolicy::All(3)) },
+    Piece { name: "pick", within: "*targets::CallTargets*::pick", run: || calls(ReplicationPolicy::All(3)) },
     Piece { name: "call of one", within: MEASURED, run: || calls(ReplicationPolicy::Single) },
     Piece { name: "call of three", within: MEASURED, run: || calls(ReplicationPolicy::All(3)) },
     Piece { name: "call to a ward", within: MEASURED, run: calls_to_ward },

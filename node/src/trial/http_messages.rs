@@ -2,52 +2,26 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-use futures_util::stream;
-use http::{HeaderName, HeaderValue, Request, header};
-use http_body::Frame;
-use http_body_util::StreamBody;
-use tonic::body::Body;
+use http::{HeaderName, HeaderValue, header};
 use wardkeep_proto::{
-    protocol::http::{
-        envelope::{Content, Part, Reader, read_fields, write_fields},
-        is_http, items,
-        visit::Visit,
-    },
+    protocol::http::{items, message::HttpRequest},
     v1::DifferenceKind as Kind,
 };
 
 pub(super) use self::content::{changed_lines, differences, excerpt, links};
 use super::observe::Ending;
 
-/// Reads the head of an HTTP request. The request that is returned still has all of it.
-pub(super) async fn open(request: Request<Body>) -> (Option<Visit>, Request<Body>) {
-    if !is_http(request.uri().path()) {
-        return (None, request);
-    }
-    let (head, body) = request.into_parts();
-    let mut reader = Reader::new(body);
-    let (visit, body) = match reader.next().await {
-        Ok(first) => {
-            let rest = Content::new(&Part::default(), Some(reader));
-            (Visit::of(first.clone()), first.followed_by(rest, |status| status))
-        }
-        Err(status) => (None, Body::new(StreamBody::new(stream::iter([Err::<Frame<Bytes>, _>(status)])))),
-    };
-    (visit, Request::from_parts(head, body))
-}
-
-fn conditions(visit: &Visit) -> impl Iterator<Item = &HeaderName> {
+fn conditions(visit: &HttpRequest) -> impl Iterator<Item = &HeaderName> {
     visit.headers.keys().filter(|name| name.as_str().starts_with("if-"))
 }
 
 /// Whether a request has conditions, so that its reply cannot be compared with that of the [`shadowed`] one.
-pub(super) fn is_conditional(visit: &Visit) -> bool {
+pub(super) fn is_conditional(visit: &HttpRequest) -> bool {
     conditions(visit).next().is_some()
 }
 
-/// The envelope of a request as it is shadowed.
-pub(super) fn shadowed(visit: &Visit) -> Bytes {
+/// A request as it is shadowed.
+pub(super) fn shadowed(visit: &HttpRequest) -> HttpRequest {
     let mut headers = visit.headers.clone();
     // The files of another release have other tags and times.
     for name in conditions(visit) {
@@ -59,13 +33,12 @@ pub(super) fn shadowed(visit: &Visit) -> Bytes {
     if accepts_gzip {
         headers.insert(header::ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
     }
-    Part { headers: write_fields(&headers), ..visit.first.clone() }.framed()
+    HttpRequest { headers, ..visit.clone() }
 }
 
 /// A header of the application's reply.
 pub(super) fn header(reply: &Ending, name: HeaderName) -> Option<String> {
-    let headers = read_fields(&Part::first_of(reply.body.as_ref()?)?.headers).ok()?;
-    Some(String::from_utf8_lossy(headers.get(name)?.as_bytes()).into_owned())
+    Some(String::from_utf8_lossy(reply.http.as_ref()?.headers.get(name)?.as_bytes()).into_owned())
 }
 
 pub(super) fn is_html(reply: &Ending) -> bool {
@@ -89,10 +62,10 @@ pub(super) fn is_readable(reply: &Ending) -> bool {
 mod content {
     use wardkeep_proto::protocol::http::{assets::Links, compare::Reply};
 
-    use super::{Differences, Ending, Visit};
+    use super::{Differences, Ending, HttpRequest};
 
     fn read(reply: &Ending) -> Option<Reply> {
-        Reply::read(reply.body.as_ref()?)
+        Reply::read(reply.http.as_ref()?, reply.body.clone()?)
     }
 
     pub(in crate::trial) fn differences(one: &Ending, other: &Ending) -> Option<Differences> {
@@ -107,7 +80,7 @@ mod content {
         Some(read(reply)?.excerpt(name))
     }
 
-    pub(in crate::trial) fn links(reply: &Ending, request: &Visit) -> Option<Links> {
+    pub(in crate::trial) fn links(reply: &Ending, request: &HttpRequest) -> Option<Links> {
         read(reply)?.links(request)
     }
 }
@@ -117,7 +90,7 @@ mod content {
 mod content {
     use wardkeep_proto::protocol::http::assets::Links;
 
-    use super::{Differences, Ending, Visit};
+    use super::{Differences, Ending, HttpRequest};
 
     pub(in crate::trial) fn differences(_: &Ending, _: &Ending) -> Option<Differences> {
         None
@@ -131,7 +104,7 @@ mod content {
         None
     }
 
-    pub(in crate::trial) fn links(_: &Ending, _: &Visit) -> Option<Links> {
+    pub(in crate::trial) fn links(_: &Ending, _: &HttpRequest) -> Option<Links> {
         None
     }
 }
