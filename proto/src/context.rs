@@ -208,10 +208,10 @@ impl RequestContext {
             hops.remove(MAX_HOPS / 2);
         }
         hops.push(v1::Hop {
-            method: method.to_string(),
+            method: String::from(&**method),
             machine: machine_name().to_owned(),
-            node: by.node.to_string(),
-            ward: by.ward.to_string(),
+            node: String::from(&*by.node),
+            ward: String::from(&*by.ward),
             incarnation: by.incarnation,
             entered_at: Some(timestamp(Utc::now() - since.elapsed())),
             ..Default::default()

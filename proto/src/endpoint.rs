@@ -54,8 +54,8 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const RESET_STREAMS: (usize, Duration) = (200_000, Duration::from_millis(100));
 const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 const STREAM_WINDOW: u32 = 4 << 20;
-/// The window of a stream on a short way. It is what a caller who does not read keeps in our memory.
-const NEAR_STREAM_WINDOW: u32 = 256 << 10;
+/// The window of a stream on a short way. It is what a caller who does not read keeps in our memory: two chunks of a large reply.
+const NEAR_STREAM_WINDOW: u32 = 200 << 10;
 /// On a longer way, a stream gets so much for each millisecond that its connection has taken to open. That is at least one round trip, so
 /// the window allows 65 MB/s up to 64 ms.
 const WINDOW_PER_MILLISECOND: u32 = 64 << 10;
@@ -286,7 +286,7 @@ mod tests {
 
     #[test]
     fn only_the_streams_of_a_far_server_get_a_wide_window() {
-        let windows = [0, 4, 16, 80, u64::MAX].map(|millis| wider_window(Duration::from_millis(millis)));
+        let windows = [0, 3, 16, 80, u64::MAX].map(|millis| wider_window(Duration::from_millis(millis)));
         assert_eq!(windows, [None, None, Some(1 << 20), Some(4 << 20), Some(4 << 20)]);
     }
 

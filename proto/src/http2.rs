@@ -142,7 +142,7 @@ async fn send_rest(mut next: Option<Bytes>, mut body: Body, mut stream: SendStre
 /// The largest payload of a frame that a peer may send before it has our SETTINGS (RFC 9113, section 6.5.2).
 pub const MAX_FRAME_SIZE: usize = 16_384;
 
-/// What our SETTINGS allow. A proxy reads so much of a body at a time, and each frame costs a turn of several tasks.
+/// What our SETTINGS allow. A proxy reads nearly so much of a body at a time, and each frame costs a turn of several tasks.
 #[doc(hidden)]
 pub const LARGE_FRAME_SIZE: u32 = 128 << 10;
 

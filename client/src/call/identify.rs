@@ -48,7 +48,10 @@ pub(crate) fn assign_call_id(request: &mut Request<Body>, context: &RequestConte
         return (!named).then_some(context.request_id);
     }
     let id = new_id();
-    headers.insert(CALL_ID, HeaderValue::from_str(&id.to_string()).ok()?);
+    let mut value = HeaderValue::from_str(id.hyphenated().encode_lower(&mut Uuid::encode_buffer())).ok()?;
+    // It never comes again, and would only push other headers out of HPACK's table.
+    value.set_sensitive(true);
+    headers.insert(CALL_ID, value);
     Some(id)
 }
 

@@ -38,7 +38,7 @@ pub const MAX_HEAD_BYTES: usize = 64 << 10;
 const MAX_FIELDS: usize = 1_000;
 
 /// A connection holds at most so much of a body in each direction.
-const MAX_BUFFER_BYTES: usize = 128 << 10;
+const MAX_BUFFER_BYTES: usize = 96 << 10;
 
 /// How long the rest of an upload is read and dropped after the last reply. Closing with unread bytes resets the connection,
 /// and the caller may lose the reply (RFC 9112, section 9.6).

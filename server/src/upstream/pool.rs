@@ -41,7 +41,7 @@ pub(super) const MAX_IDLE_TIME: Duration = Duration::from_secs(1);
 const MAX_IDLE_CONNECTIONS: usize = 512;
 
 /// A connection holds at most so much of a body in each direction. This is also the largest head of a reply.
-const MAX_BUFFER_BYTES: usize = 128 << 10;
+const MAX_BUFFER_BYTES: usize = 96 << 10;
 
 /// Which connections a request may take.
 #[derive(Clone, Copy, PartialEq, Eq)]

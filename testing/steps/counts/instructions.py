@@ -35,8 +35,13 @@ SERVERS = {
         location / { add_header grpc-status 12; return 200 ""; } location /message { add_trailer grpc-status 0; }
         location /demo { mirror /read; error_page 404 405 =200 /message; log_not_found off; } location /read { return 204; }""",
 }
-PROTO = 'syntax = "proto3"; package demo; message Text { string text = 1; } service Work { rpc Get(Text) returns (Text); }'
-SERVE = {"HTTP": 'serve = { protocol = "http" }', "gRPC": 'serve = { port = true, proto = "demo.proto" }\nsafe = ["*/Get"]'}
+PROTO = (
+    'syntax = "proto3"; package demo; message Text { string text = 1; } service Work { rpc Get(Text) returns (Text); }'
+)
+SERVE = {
+    "HTTP": 'serve = { protocol = "http" }',
+    "gRPC": 'serve = { port = true, proto = "demo.proto" }\nsafe = ["*/Get"]',
+}
 
 
 def free_port() -> int:
@@ -48,7 +53,10 @@ def free_port() -> int:
 def running(folder: Path, command: list[str], **variables: str):
     own = {name: value for name, value in os.environ.items() if not name.startswith("WARDKEEP_") or "_CI_" in name}
     env = own | {"HOME": str(folder), "WARDKEEP_TLS_DIR": str(folder / "tls")} | variables
-    with open(folder / "log", "a") as log, subprocess.Popen(command, cwd=folder, env=env, stdout=log, stderr=log) as process:
+    with (
+        open(folder / "log", "a") as log,
+        subprocess.Popen(command, cwd=folder, env=env, stdout=log, stderr=log) as process,
+    ):
         try:
             yield process
         finally:
@@ -66,7 +74,14 @@ def ask_http(port: int, times: int) -> None:
 
 def ask_grpc(port: int, times: int, folder: Path) -> None:
     headers = ["-Hcontent-type: application/grpc", "-Hte: trailers"]
-    command = ["h2load", f"-n{times}", "-d", str(folder / "message"), *headers, f"http://127.0.0.1:{port}/demo.Work/Get"]
+    command = [
+        "h2load",
+        f"-n{times}",
+        "-d",
+        str(folder / "message"),
+        *headers,
+        f"http://127.0.0.1:{port}/demo.Work/Get",
+    ]
     said = subprocess.run(command, capture_output=True, text=True, timeout=300, check=False).stdout
     if f"({times * len(MESSAGE)}) data" not in said:
         raise OSError(said)
