@@ -257,7 +257,7 @@ async fn stand_by(lasting: &Lasting, leader: &str) -> Result<Infallible, Error> 
         Some(tls) => (tls_endpoint(leader)?, connector(tls, Server::Supervisor)),
         None => (node_endpoint(leader)?, supervisor_connector()),
     };
-    let channel = wardkeep_proto::endpoint::lazy_channel(&endpoint, dial.clone());
+    let channel = wardkeep_proto::tls::lazy_channel(&endpoint, dial.clone());
     let failed = |status: tonic::Status| Error::from_status(&status);
     // Only the leader answers a watch that is marked like this.
     let mut headers = http::HeaderMap::new();

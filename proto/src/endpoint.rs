@@ -6,16 +6,15 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::BoxFuture;
 use http::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Endpoint;
 use tower::{
     retry::backoff::{ExponentialBackoff, ExponentialBackoffMaker, MakeBackoff as _},
     util::rng::HasherRng,
 };
 
-use crate::{Error, Kind, error::Code, http2::LARGE_FRAME_SIZE, tls::Connector};
+use crate::{Error, Kind, error::Code, http2::LARGE_FRAME_SIZE};
 
 /// Pauses before the next attempts to connect: `first`, then always twice as long, up to `longest`. Jitter is
 /// added to all but the longest.
@@ -128,23 +127,6 @@ pub fn tls_endpoint(uri: &str) -> Result<Endpoint, Error> {
     // With `https://`, tonic would add its own TLS in programs that have that feature.
     let tcp = format!("http://{}:{}", origin.host().unwrap_or_default(), port(&origin));
     Ok(with_pings(address(&tcp)?, Pings::Quick).origin(origin))
-}
-
-/// Makes a channel that connects at its first call. If each crate asked tonic itself, each would have its own copy of hyper and h2.
-#[doc(hidden)]
-#[inline(never)]
-pub fn lazy_channel(endpoint: &Endpoint, connector: Connector) -> Channel {
-    endpoint.connect_with_connector_lazy(connector)
-}
-
-/// Like [`lazy_channel`], but connects at once.
-#[doc(hidden)]
-#[inline(never)]
-pub fn connected_channel(
-    endpoint: &Endpoint,
-    connector: Connector,
-) -> BoxFuture<'_, Result<Channel, tonic::transport::Error>> {
-    Box::pin(endpoint.connect_with_connector(connector))
 }
 
 /// Whether an address begins with `https://`.

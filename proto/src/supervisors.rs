@@ -118,7 +118,7 @@ impl Supervisors {
     /// Fails for `https://` without `tls`.
     pub fn channel(&self, tls: Option<Connector>) -> Result<Channel, Error> {
         let (endpoint, connector) = self.route(tls)?;
-        Ok(crate::endpoint::lazy_channel(&endpoint, connector))
+        Ok(crate::tls::lazy_channel(&endpoint, connector))
     }
 
     /// The parts of a [`channel`](Self::channel), if you want to change its settings.

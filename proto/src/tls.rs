@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tonic::transport::Channel;
+use tonic::transport::{Channel, Endpoint};
 use tower::{BoxError, Service, ServiceExt as _, service_fn, util::BoxCloneSyncService};
 
 use crate::{
@@ -128,6 +128,23 @@ impl Caller {
 
 /// Opens encrypted connections for a [`tls_endpoint`](crate::endpoint::tls_endpoint).
 pub type Connector = BoxCloneSyncService<Uri, TokioIo<Box<dyn Io>>, BoxError>;
+
+/// Makes a channel that connects at its first call. If each crate asked tonic itself, each would have its own copy of hyper and h2.
+#[doc(hidden)]
+#[inline(never)]
+pub fn lazy_channel(endpoint: &Endpoint, connector: Connector) -> Channel {
+    endpoint.connect_with_connector_lazy(connector)
+}
+
+/// Like [`lazy_channel`], but connects at once.
+#[doc(hidden)]
+#[inline(never)]
+pub fn connected_channel(
+    endpoint: &Endpoint,
+    connector: Connector,
+) -> BoxFuture<'_, Result<Channel, tonic::transport::Error>> {
+    Box::pin(endpoint.connect_with_connector(connector))
+}
 
 /// Turns a connector of any type into a [`Connector`].
 pub fn boxed<C>(connector: C) -> Connector

@@ -261,10 +261,7 @@ impl Credentials {
     fn channel_to_joined(&self) -> Option<Channel> {
         let joined = Supervisors::parse(&files::joined_supervisor(&self.0.dir)?).ok()?;
         let endpoint = tls_endpoint(&joined.first().to_string()).ok()?;
-        Some(wardkeep_proto::endpoint::lazy_channel(
-            &endpoint,
-            joined.learning_connector(Arc::new(self.clone())),
-        ))
+        Some(wardkeep_proto::tls::lazy_channel(&endpoint, joined.learning_connector(Arc::new(self.clone()))))
     }
 
     async fn renew_over(&self, supervisor: &Channel) -> Infallible {

@@ -316,7 +316,7 @@ impl Session {
         let (endpoint, connector) = route.map_err(not_an_address)?;
         // Without a limit of tonic's own, the one below says how long it has waited.
         let endpoint = endpoint.connect_timeout(timeout + 2 * GRACE);
-        let connect = wardkeep_proto::endpoint::connected_channel(&endpoint, connector);
+        let connect = wardkeep_proto::tls::connected_channel(&endpoint, connector);
         // `connect_timeout` does not cover a listener that accepts the connection and then stays silent.
         let Ok(connected) = tokio::time::timeout(timeout + GRACE, Box::pin(connect)).await else {
             let within = humantime::format_duration(timeout);

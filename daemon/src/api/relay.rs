@@ -80,8 +80,7 @@ impl Leader {
         let all = &mut self.connections.lock()[service];
         let free = all.iter().find(|it| Arc::strong_count(it) <= CALLS_PER_CONNECTION).cloned();
         let chosen = free.unwrap_or_else(|| {
-            let new =
-                Arc::new(wardkeep_proto::endpoint::lazy_channel(&self.endpoint, self.connector.clone()));
+            let new = Arc::new(wardkeep_proto::tls::lazy_channel(&self.endpoint, self.connector.clone()));
             all.push(new.clone());
             new
         });

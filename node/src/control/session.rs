@@ -165,7 +165,7 @@ impl Supervisor {
                 TokioIo::new(io)
             }
         };
-        let channel = wardkeep_proto::endpoint::connected_channel(
+        let channel = wardkeep_proto::tls::connected_channel(
             &self.endpoint,
             wardkeep_proto::tls::boxed(self.connector.clone().map_response(counted)),
         )

@@ -7,9 +7,10 @@ use http::{Request, Response};
 use tonic::{Status, body::Body, transport::Channel};
 use wardkeep_proto::{
     Error,
-    endpoint::{address, endpoint, lazy_channel, tls_endpoint},
+    endpoint::{address, endpoint, tls_endpoint},
     machine_name,
     protocol::http::{envelope, message::HttpRequest},
+    tls::lazy_channel,
     tls::{Server, Tls, connector, encrypts},
     v1,
 };
