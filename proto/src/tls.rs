@@ -136,6 +136,12 @@ pub fn lazy_channel(endpoint: &Endpoint, connector: Connector) -> Channel {
     endpoint.connect_with_connector_lazy(connector)
 }
 
+/// A [`lazy_channel`] without TLS.
+#[doc(hidden)]
+pub fn plain_channel(endpoint: &Endpoint) -> Channel {
+    lazy_channel(endpoint, boxed(tcp_connector()))
+}
+
 /// Like [`lazy_channel`], but connects at once.
 #[doc(hidden)]
 #[inline(never)]

@@ -15,7 +15,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic_health::pb::{
     HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient,
 };
-use wardkeep_proto::{Error, causes::root_cause, endpoint::endpoint, error::Code};
+use wardkeep_proto::{Error, causes::root_cause, endpoint::endpoint, error::Code, tls::plain_channel};
 use wardkeep_server::{open_files::is_shortage, upstream::parse_probe};
 
 use crate::process::{
@@ -201,7 +201,7 @@ impl Prober {
         match way {
             Way::Grpc { endpoint, service } => {
                 let connect =
-                    || wardkeep_server::accepting_compressed!(HealthClient::new(endpoint.connect_lazy()));
+                    || wardkeep_server::accepting_compressed!(HealthClient::new(plain_channel(endpoint)));
                 grpc(self.client.get_or_insert_with(connect), service).await
             }
             Way::Http(uri, redirects) => {

@@ -10,8 +10,7 @@ use wardkeep_proto::{
     endpoint::{address, endpoint, tls_endpoint},
     machine_name,
     protocol::http::{envelope, message::HttpRequest},
-    tls::lazy_channel,
-    tls::{Server, Tls, connector, encrypts},
+    tls::{Server, Tls, connector, encrypts, lazy_channel, plain_channel},
     v1,
 };
 use wardkeep_server::boxed_service::{BoxedService, Serve};
@@ -53,7 +52,7 @@ pub(crate) fn connect(
             let connector = connector(tls, Server::Node(order.candidate.clone()));
             (Arc::new(OtherNode(lazy_channel(&tls_endpoint(uri)?, connector))), true)
         }
-        _ => (Arc::new(OtherNode(endpoint(uri)?.connect_lazy())), false),
+        _ => (Arc::new(OtherNode(plain_channel(&endpoint(uri)?))), false),
     })
 }
 

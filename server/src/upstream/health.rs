@@ -103,17 +103,21 @@ impl State {
 }
 
 /// Counts a request as waiting until it is dropped.
-pub(super) struct Waiting<'a>(&'a Health);
+pub(super) struct Waiting<'a> {
+    health: &'a Health,
+    /// Other requests were waiting for the server when it began.
+    pub(super) has_company: bool,
+}
 
 impl Waiting<'_> {
     pub(super) fn answered(self) {
-        self.0.answered();
+        self.health.answered();
     }
 }
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        self.0.state().waiting -= 1;
+        self.health.state().waiting -= 1;
     }
 }
 
@@ -129,7 +133,7 @@ impl Health {
             state.host = headers.get(header::HOST).cloned();
         }
         state.waiting += 1;
-        Waiting(self)
+        Waiting { health: self, has_company: state.waiting > 1 }
     }
 
     fn answered(&self) {

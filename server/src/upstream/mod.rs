@@ -10,7 +10,7 @@ mod reply;
 mod request;
 mod single;
 
-use std::{sync::Arc, time::Duration};
+use std::{future::poll_fn, sync::Arc, task::Poll, time::Duration};
 
 use futures_util::future::BoxFuture;
 use http::{Response, Uri};
@@ -77,6 +77,18 @@ impl From<hyper::Error> for Failure {
     }
 }
 
+/// Lets the tasks run that are ready. Unlike `yield_now`, it does not wait for a look at the sockets.
+fn after_ready_tasks() -> impl Future<Output = ()> {
+    let mut has_waited = false;
+    poll_fn(move |cx| {
+        if std::mem::replace(&mut has_waited, true) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+}
+
 /// See the [module](self).
 pub struct Upstream {
     settings: Settings,
@@ -115,11 +127,19 @@ impl Upstream {
         let message = request.for_hyper(connection.is_http2()).map_err(Failure::BadRequest)?;
 
         let waiting = self.health.asked(message.headers());
+        // Under load, all requests take each step together. Its code is then in the processor's cache, which saves a fifth of the time.
+        let is_busy = waiting.has_company;
+        if is_busy {
+            after_ready_tasks().await;
+        }
         let reply = match connection.send(message).await {
             Ok(reply) => reply,
             Err(failed) => Box::pin(self.send_again(&mut connection, request, failed, on_resend)).await?,
         };
         waiting.answered();
+        if is_busy {
+            after_ready_tasks().await;
+        }
         reply::read(reply, connection, request).await
     }
 
