@@ -22,6 +22,10 @@ pub trait Hook: Unpin {
     fn write(&mut self, _size: usize, write: impl FnOnce() -> Polled<usize>) -> Polled<usize> {
         write()
     }
+
+    fn flush(&mut self, io: Pin<&mut dyn Io>, cx: &mut Context<'_>) -> Polled<()> {
+        io.poll_flush(cx)
+    }
 }
 
 pub struct Hooked<H> {
@@ -52,8 +56,9 @@ impl<H: Hook> AsyncWrite for Hooked<H> {
         self.io.is_write_vectored()
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled<()> {
-        Pin::new(&mut self.io).poll_flush(cx)
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled<()> {
+        let Self { io, hook } = self.get_mut();
+        hook.flush(Pin::new(&mut **io), cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled<()> {

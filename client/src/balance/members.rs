@@ -21,8 +21,7 @@ use crate::{
     Member, MemberStats,
     balance::{
         CallTargets, Condition, Diversity, Labels, PickRequest, Standing, Subchannel, Wiring,
-        targets::COMPARED,
-        view::{Peer, View},
+        view::{COMPARED, Peer, View},
     },
     connection::AnyChannel,
 };
@@ -198,6 +197,8 @@ pub(crate) struct Source {
 
 #[cfg(test)]
 mod tests {
+    use wardkeep_proto::affinity::Affinity;
+
     use super::*;
     use crate::{
         Offer,
@@ -269,6 +270,24 @@ mod tests {
             assert_eq!((targets.order().links.len(), targets.others().count()), (COMPARED, many - COMPARED));
             firsts[1..].iter().for_each(|link| link.record(Instant::now(), 0, Sample::Unreachable));
             assert!((0..40).all(|_| Arc::ptr_eq(pick().first(), &firsts[0])), "{many}");
+
+            let at = members.wiring.since_created(Instant::now());
+            for affinity in (0..40).map(|key| Some(Affinity::Cache(key))) {
+                let asking = Asking { method: 0, repeatable: true, at };
+                let request = PickRequest { asking, affinity, policy: ReplicationPolicy::Single };
+                assert!(Arc::ptr_eq(members.pick("/a.B/C", request).unwrap().first(), &firsts[0]), "{many}");
+            }
+        }
+    }
+
+    #[test]
+    fn of_many_members_the_second_is_in_another_zone_however_they_are_listed() {
+        let in_zone = |n: usize| member(&format!("m{n}")).label("zone", format!("z{}", n % 2));
+        let members = members((0..32).map(in_zone));
+        for _ in 0..32 {
+            let zones =
+                Vec::from_iter(names(&members).iter().map(|it| it[1..].parse::<usize>().unwrap() % 2));
+            assert_ne!(zones[0], zones[1]);
         }
     }
 

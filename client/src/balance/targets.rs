@@ -9,14 +9,10 @@ use crate::{
     balance::{
         Asking, Candidate, Choice, Class, Condition, Look, Subchannel, affinity, choose, costs, pick,
         utilisation,
-        view::{Eligible, Peer, View},
+        view::{COMPARED, Eligible, Peer, View},
     },
     policy::ReplicationPolicy,
 };
-
-/// A call compares at most so many members, so that its cost does not grow with their number. Already the better of two is nearly
-/// as good as the best of all (Mitzenmacher, 2001). With this many, small fleets get the exact choice.
-pub(super) const COMPARED: usize = 16;
 
 /// A call gets a member more than once, for its copies, until it has this many to ask.
 const ENOUGH_TARGETS: usize = 4;
@@ -199,11 +195,20 @@ fn sample_by_key(
     };
     let mut ranked = Vec::from_iter(all.iter().map(rank));
     ranked.select_nth_unstable(size - 1);
-    ranked.truncate(size);
-    ranked.sort_unstable();
+    let (best, rest) = ranked.split_at_mut(size);
+    best.sort_unstable();
 
-    let sample = Vec::from_iter(ranked.into_iter().map(|(.., peer)| peer));
-    let looks = look_at(view, &sample, asking);
+    let mut sample = Vec::from_iter(best.iter().map(|(.., peer)| *peer));
+    let mut looks = look_at(view, &sample, asking);
+    if looks.iter().all(|look| look.class > Class::Good) {
+        rest.sort_unstable();
+        let mut others =
+            rest.iter().map(|(.., peer)| (*peer, view.peers[*peer].link.health.lock().look(asking)));
+        if let Some((peer, look)) = others.find(|(_, look)| look.class <= Class::Good) {
+            sample.push(peer);
+            looks.push(look);
+        }
+    }
     (sample, looks)
 }
 

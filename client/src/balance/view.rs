@@ -6,8 +6,12 @@ use wardkeep_proto::{patterns::ANY_SERVICE, sync::Mutex};
 
 use crate::{
     Member,
-    balance::{Labels, Subchannel},
+    balance::{Labels, Subchannel, affinity},
 };
+
+/// A call compares at most so many members, so that its cost does not grow with their number. Already the better of two is nearly
+/// as good as the best of all (Mitzenmacher, 2001). With this many, small fleets get the exact choice.
+pub(super) const COMPARED: usize = 16;
 
 /// Callers can make up the names of methods.
 const MAX_METHODS: usize = 1_024;
@@ -60,7 +64,11 @@ impl View {
         }
 
         let (service, name) = service_and_name(path);
-        let peers = self.find_eligible(service, name);
+        let mut peers = self.find_eligible(service, name);
+        if peers.len() > COMPARED {
+            // A call compares each n-th. If zones take turns in the list, those would all be in one.
+            peers.sort_unstable_by_key(|peer| affinity::rank(0, self.peers[*peer as usize].hash));
+        }
         let copies = peers.iter().map(|it| self.peers[*it as usize].member.copies_for(service));
         let further_copies = copies.map(|copies| copies.saturating_sub(1) as usize).sum();
         let eligible = Arc::new(Eligible { path: path.into(), peers, further_copies });

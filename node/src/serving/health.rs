@@ -48,13 +48,12 @@ pub(super) enum Engine {
     /// Its `HEALTHCHECK` fails, or has not passed yet. It gets calls only if no other can take them.
     Doubted,
     Paused,
-    /// It has got its stop signal. Calls had better wait for another container.
+    /// It has got its stop signal, or has ended. Calls had better wait for another container.
     Stopping,
     /// It has answered a new connection since that signal, and the pool has yet to hear of it.
     AnswersAfterSignal,
     /// It gets calls while it stops.
     ServesAfterSignal,
-    Ended,
 }
 
 /// What can happen to a copy.

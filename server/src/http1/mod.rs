@@ -175,14 +175,9 @@ enum Next {
 
 /// Waits for the next request. `None` if the connection has ended.
 async fn next_byte(io: &mut Box<dyn Io>, leave: Pin<&mut impl Future<Output = ()>>) -> Option<u8> {
-    let read = async {
-        // TLS may still hold the end of the last reply.
-        io.flush().await?;
-        io.read_u8().await
-    };
     tokio::select! {
         biased;
-        read = timeout(IDLE_TIMEOUT, read) => return read.ok()?.ok(),
+        read = timeout(IDLE_TIMEOUT, io.read_u8()) => return read.ok()?.ok(),
         () = leave => {}
     }
     let _ = timeout(LINGER, io.shutdown()).await;
@@ -311,10 +306,14 @@ fn ambiguous() -> Response<Body> {
 mod tests {
     use std::future::pending;
 
+    use futures_util::stream;
+    use http_body::Frame;
+    use http_body_util::StreamBody;
     use tokio::{
         io::{DuplexStream, duplex},
         time::Instant,
     };
+    use tonic::Status;
 
     use super::*;
     use crate::{connections::Connections, peer::Peer};
@@ -330,7 +329,14 @@ mod tests {
             audience: Audience::Visitors,
         };
         let echo = tower::service_fn(|request: Request<Body>| {
-            ready(Ok(Response::new(Body::new(Full::from(format!("{}\n", request.uri().path()))))))
+            let text = Bytes::from(format!("{}\n", request.uri().path()));
+            let body = if text == "/breaks-off\n" {
+                let frames = [Ok(Frame::data(text)), Err(Status::unavailable("its server has died"))];
+                Body::new(StreamBody::new(stream::iter(frames)))
+            } else {
+                Body::new(Full::new(text))
+            };
+            ready(Ok(Response::new(body)))
         });
         let (ours, theirs) = duplex(1 << 20);
         tokio::join!(serve(Box::new(ours), Handler::new(echo), origin, goaway), caller(theirs));
@@ -355,6 +361,17 @@ mod tests {
             let idle_since = Instant::now();
             io.read_u8().await.unwrap_err();
             assert!((180..=184).contains(&idle_since.elapsed().as_secs()));
+        })
+        .await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_caller_gets_the_beginning_of_a_reply_that_breaks_off_at_once() {
+        with_connection(pending().boxed(), async |mut io| {
+            io.write_all(b"GET /breaks-off HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
+            let mut reply = String::new();
+            io.read_to_string(&mut reply).await.unwrap();
+            assert!(reply.starts_with("HTTP/1.1 200") && reply.ends_with("/breaks-off\n\r\n"), "{reply}");
         })
         .await;
     }

@@ -10,7 +10,6 @@ use std::{
 
 use bytes::Bytes;
 use http_body::{Body as HttpBody, Frame, SizeHint};
-use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use tokio::{io::ReadBuf, time::sleep};
 use tonic::{Status, body::Body};
@@ -148,10 +147,7 @@ impl Exchange {
         if body.size_hint().exact().is_some() {
             return body;
         }
-        Body::new(body.map_frame(move |frame| {
-            let _until_the_end = &self;
-            frame
-        }))
+        Body::new(Download { body, error: None, _exchange: self })
     }
 }
 
@@ -164,6 +160,36 @@ impl Drop for Exchange {
 }
 
 type NextFrame = Poll<Option<Result<Frame<Bytes>, Status>>>;
+
+struct Download {
+    body: Body,
+    /// At an error, hyper drops what it has not written yet. So it first gets a turn to write that.
+    error: Option<Status>,
+    _exchange: Exchange,
+}
+
+impl HttpBody for Download {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> NextFrame {
+        if let Some(error) = self.error.take() {
+            return Poll::Ready(Some(Err(error)));
+        }
+        match ready!(Pin::new(&mut self.body).poll_frame(cx)) {
+            Some(Err(error)) => {
+                self.error = Some(error);
+                cx.waker().wake_by_ref();
+                Poll::Pending
+            }
+            other => Poll::Ready(other),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.error.is_none() && self.body.is_end_stream()
+    }
+}
 
 struct Upload {
     body: Incoming,
@@ -224,6 +250,13 @@ impl Hook for Watcher {
             state.waited = Duration::ZERO;
         }
         written
+    }
+
+    /// TLS may still hold the end of a reply.
+    fn flush(&mut self, io: Pin<&mut dyn Io>, cx: &mut Context<'_>) -> Polled<()> {
+        let flushed = io.poll_flush(cx);
+        self.activity.state().waits_to_write = flushed.is_pending();
+        flushed
     }
 }
 

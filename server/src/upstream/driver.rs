@@ -86,9 +86,4 @@ impl Driver {
             self.task = Some(AbortOnDropHandle::new(Handle::current().spawn(connection)));
         }
     }
-
-    /// Whether another request can drive it.
-    pub(super) fn is_reusable(&self) -> bool {
-        self.connection.is_some()
-    }
 }

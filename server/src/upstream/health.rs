@@ -10,6 +10,7 @@ use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Uri, Version, h
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use tokio::time::{Instant, timeout};
+use tonic::body::Body;
 use wardkeep_proto::sync::Mutex;
 
 use super::{
@@ -253,7 +254,7 @@ impl Upstream {
         };
         let mut connection = connection.map_err(Failure::Unsent)?;
         let request =
-            request.body(Upload::default()).map_err(|error| Failure::BadReply(error.to_string()))?;
+            request.body(Upload::new(Body::empty())).map_err(|error| Failure::BadReply(error.to_string()))?;
 
         let reply: Response<Incoming> =
             connection.send(request).await.map_err(|failed| failed.into_error())?;

@@ -9,6 +9,8 @@ mod pool;
 mod reply;
 mod request;
 mod single;
+#[cfg(test)]
+mod tests;
 
 use std::{future::poll_fn, sync::Arc, task::Poll, time::Duration};
 

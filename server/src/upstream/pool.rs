@@ -91,6 +91,15 @@ pub(super) struct Connection {
     pub(super) is_reused: bool,
 }
 
+impl Http1 {
+    /// Nobody polls an idle connection, so only this finds out that its server has closed it.
+    fn is_ready(&mut self) -> bool {
+        let Self { sender, driver, .. } = self;
+        let polled = driver.poll(&mut Context::from_waker(Waker::noop()), |cx| sender.poll_ready(cx));
+        matches!(polled, Poll::Ready(Ok(())))
+    }
+}
+
 impl Pool {
     pub(super) fn new(connect: Connect) -> Arc<Self> {
         let (idle, shared, closed) = Default::default();
@@ -133,7 +142,8 @@ impl Pool {
             Reuse::Never => return None,
         };
         let (here, mut idle) = (Handle::current().id(), self.idle.lock());
-        let latest = idle.iter().rposition(|it| it.connection.runtime == here)?;
+        let latest =
+            idle.iter_mut().rposition(|it| it.connection.runtime == here && it.connection.is_ready())?;
         let age = idle[latest].since.elapsed();
         if age >= MAX_IDLE_TIME {
             // The earlier ones are even older.
@@ -216,7 +226,7 @@ impl Connection {
         }
     }
 
-    /// See [`Driver::detach`]. The connection takes no other request.
+    /// See [`Driver::detach`].
     pub(super) fn detach(&mut self) {
         if let Sender::Http1(connection, _) = &mut self.sender {
             connection.driver.detach();
@@ -225,17 +235,9 @@ impl Connection {
 
     /// Keeps the connection for another request.
     pub(super) fn give_back(self) {
-        let Sender::Http1(mut connection, pool) = self.sender else { return };
-        if !connection.sender.is_ready() {
-            // hyper has yet to see that the reply has been read.
-            let Http1 { sender, driver, .. } = &mut *connection;
-            _ = driver.poll(&mut Context::from_waker(Waker::noop()), |cx| sender.poll_ready(cx));
-        }
+        let Sender::Http1(connection, pool) = self.sender else { return };
         let mut idle = pool.idle.lock();
-        if idle.len() < MAX_IDLE_CONNECTIONS
-            && connection.driver.is_reusable()
-            && connection.sender.is_ready()
-        {
+        if idle.len() < MAX_IDLE_CONNECTIONS && !connection.sender.is_closed() {
             idle.push(Idle { connection, since: Instant::now() });
         }
     }

@@ -52,8 +52,8 @@ pub(super) async fn read(
         remove_hop_by_hop_except_upgrade(&mut head.headers);
         Box::pin(upgrade(reply, connection, request)).await?
     } else {
-        // The server may read on while the caller takes nothing of the reply.
-        if request.is_being_sent() {
+        // The server may read on while the caller takes nothing of the reply, and after its end.
+        if !request.message.is_whole {
             connection.detach();
         }
         let stays_open = mend_head(&mut head)? && !request.message.is_upgrade();
@@ -65,7 +65,13 @@ pub(super) async fn read(
             stays_open,
             has_ended: false,
         };
-        hold_back(body, head.is_subscription).await?
+        let body = hold_back(body, head.is_subscription).await?;
+        head.has_arrived = body.has_arrived();
+        if body.is_whole() {
+            Body::new(Full::new(body.data))
+        } else {
+            Body::new(body.map_err(|error| Status::unavailable(error.to_string())))
+        }
     };
 
     let mut reply = Response::new(body);
@@ -91,7 +97,7 @@ fn mend_head(HttpReply { status, headers, .. }: &mut HttpReply) -> Result<bool, 
 }
 
 /// Waits a moment for a short body to be complete.
-async fn hold_back(body: Download, is_events: bool) -> Result<Body, Failure> {
+async fn hold_back(body: Download, is_events: bool) -> Result<Begun<Download>, Failure> {
     let patience = match body.body.size_hint().exact() {
         _ if is_events => None,
         Some(length) => (length <= MAX_HELD_BYTES as u64).then_some(HELD_FOR),
@@ -101,10 +107,7 @@ async fn hold_back(body: Download, is_events: bool) -> Result<Body, Failure> {
     if let Some(patience) = patience {
         body.fill(MAX_HELD_BYTES, patience).await.map_err(|error| Failure::Closed(Some(error)))?;
     }
-    if body.is_whole() {
-        return Ok(Body::new(Full::new(body.data)));
-    }
-    Ok(Body::new(body.map_err(|error| Status::unavailable(error.to_string()))))
+    Ok(body)
 }
 
 /// Leaves one `Content-Length` at most, and none in a 204, as clients of HTTP/2 demand. Returns whether a 204 has announced a body.
@@ -221,55 +224,5 @@ impl Drop for Download {
         {
             connection.give_back();
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use http::uri::PathAndQuery;
-    use tokio::{
-        io::{AsyncReadExt as _, AsyncWriteExt as _, duplex},
-        time::Instant,
-    };
-    use wardkeep_proto::{protocol::http::message::HttpRequest, sync::Mutex, tls::Io};
-
-    use super::*;
-    use crate::upstream::{Connect, Settings, Upstream};
-
-    #[tokio::test(start_paused = true)]
-    async fn chunks_that_have_arrived_together_are_one_frame_and_none_waits_for_the_next() {
-        let (ours, mut server) = duplex(1 << 20);
-        let only_connection = Mutex::new(Some(Box::new(ours) as Box<dyn Io>));
-        let connect: Connect =
-            Arc::new(move || Box::pin(std::future::ready(Ok(only_connection.lock().take().unwrap()))));
-        let upstream = Upstream::new(connect, Settings::default());
-        let message = HttpRequest::get(PathAndQuery::from_static("/"), HeaderMap::new());
-        let call = http::Request::new(()).into_parts().0;
-        let begun = Instant::now();
-
-        // The second reply comes over the same connection.
-        for _ in 0..2 {
-            let mut request = Request::new(&message, &call, Body::empty());
-            let answer = async {
-                let mut head = Vec::new();
-                while !head.ends_with(b"\r\n\r\n") {
-                    head.push(server.read_u8().await.unwrap());
-                }
-                let head = "HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nTransfer-Encoding: chunked\r\n\r\n";
-                server.write_all(head.as_bytes()).await.unwrap();
-            };
-            let mut body = tokio::join!(upstream.send(&mut request, &|| ()), answer).0.unwrap().into_body();
-
-            for events in [1, 50, 1] {
-                server.write_all("2\r\nab\r\n".repeat(events).as_bytes()).await.unwrap();
-                let frame = body.frame().await.unwrap().unwrap();
-                assert_eq!(frame.into_data().unwrap(), "ab".repeat(events));
-            }
-            server.write_all(b"0\r\n\r\n").await.unwrap();
-            assert!(body.frame().await.is_none());
-        }
-        assert_eq!(begun.elapsed(), Duration::ZERO);
     }
 }

@@ -1,19 +1,12 @@
 //! An HTTP request on its way to a server.
 
-use std::{
-    pin::Pin,
-    sync::{Arc, Weak},
-    task::{Context, Poll},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use http::{
     HeaderMap, HeaderValue, Method, StatusCode, Uri, Version, header,
     request::Parts,
     uri::{Authority, Scheme},
 };
-use http_body::{Body as HttpBody, Frame, SizeHint};
 use tokio::{sync::Notify, time::timeout};
 use tonic::{Status, body::Body};
 use wardkeep_proto::{
@@ -27,6 +20,9 @@ use wardkeep_proto::{
 /// If a server has not said `100 Continue` after this time, the caller is asked for the body anyway. curl waits as long.
 const CONTINUE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The body of a request to a server.
+pub(super) type Upload = Begun<Body>;
+
 /// A request that can be sent until its body has been given to a server. If it has all arrived, it can be sent again.
 pub struct Request<'a> {
     pub(super) message: &'a HttpRequest,
@@ -34,8 +30,6 @@ pub struct Request<'a> {
     call: &'a Parts,
     /// What follows the data of the message. `None` once a server has it.
     rest: Option<Body>,
-    /// Alive while a connection is still sending that.
-    upload: Weak<()>,
     /// It may be carried out more than once.
     pub is_safe: bool,
 }
@@ -43,16 +37,12 @@ pub struct Request<'a> {
 impl<'a> Request<'a> {
     /// `rest` is the body of the `call` that has this `message`.
     pub fn new(message: &'a HttpRequest, call: &'a Parts, rest: Body) -> Self {
-        Self { message, call, rest: Some(rest), upload: Weak::new(), is_safe: message.is_safe }
+        Self { message, call, rest: Some(rest), is_safe: message.is_safe }
     }
 
     /// Whether it has its whole body still.
     pub fn can_be_sent(&self) -> bool {
         self.message.is_whole || self.rest.is_some()
-    }
-
-    pub(super) fn is_being_sent(&self) -> bool {
-        self.upload.strong_count() > 0
     }
 
     /// Its name, without IDs.
@@ -68,7 +58,7 @@ impl<'a> Request<'a> {
 
     /// The request as hyper sends it.
     pub(super) fn for_hyper(&mut self, is_http2: bool) -> Result<http::Request<Upload>, Status> {
-        let mut request = http::Request::new(Upload::default());
+        let mut request = http::Request::new(Begun::new(Body::empty()));
         *request.method_mut() = self.message.method.clone();
         *request.uri_mut() = self.message.target.clone().into();
         *request.headers_mut() = self.message.headers.clone();
@@ -83,9 +73,7 @@ impl<'a> Request<'a> {
             self.withhold_body(&mut request, if is_http2 { Duration::ZERO } else { CONTINUE_TIMEOUT });
         }
         if !self.message.is_upgrade() {
-            let is_sending = (!self.message.is_whole).then(Arc::default);
-            self.upload = is_sending.as_ref().map(Arc::downgrade).unwrap_or_default();
-            *request.body_mut() = Upload { content: self.content(), _is_sending: is_sending };
+            *request.body_mut() = self.content();
         }
         // RFC 9110, section 8.6. hyper adds only a length above 0, and strict servers answer 411 without one.
         let is_empty = self.message.is_whole && self.message.data.is_empty();
@@ -144,36 +132,4 @@ fn adapt_to_http2(request: &mut http::Request<Upload>) -> Option<()> {
     *request.uri_mut() = Uri::from_parts(uri).ok()?;
     *request.version_mut() = Version::HTTP_2;
     Some(())
-}
-
-/// The body of a request to a server. hyper drops it when it has taken the last byte.
-pub(super) struct Upload {
-    content: Begun<Body>,
-    _is_sending: Option<Arc<()>>,
-}
-
-impl Default for Upload {
-    fn default() -> Self {
-        Self { content: Begun::new(Body::empty()), _is_sending: None }
-    }
-}
-
-impl HttpBody for Upload {
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        Pin::new(&mut self.content).poll_frame(cx)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.content.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.content.size_hint()
-    }
 }

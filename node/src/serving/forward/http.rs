@@ -74,7 +74,7 @@ impl Forward {
                     return Box::pin(call.copies.find_asset(&message, &call.head, reply)).await;
                 }
                 Some(status) if status.is_success() || status == StatusCode::NOT_MODIFIED => {
-                    call.remember(&message, reply.body_mut(), begun);
+                    call.remember(&message, &mut reply, begun);
                 }
                 _ => {}
             }
@@ -101,7 +101,7 @@ impl Forwarding {
     }
 
     /// Notes a safe request that has succeeded, for the next deploy.
-    fn remember(&self, request: &HttpRequest, reply: &mut Body, begun: Duration) {
+    fn remember(&self, request: &HttpRequest, reply: &mut Response<Body>, begun: Duration) {
         let path = request.path();
         if assets::is_hashed(path) {
             self.copies.pages.lock().served_asset(path);
@@ -115,9 +115,9 @@ impl Forwarding {
         let mut pages = self.copies.pages.lock();
         if now - begun >= LONG_POLL && !is_navigation(&request.headers) {
             pages.has_waited(path, now);
-        } else if reply.size_hint().exact().is_some() && pages.takes_look(request, now) {
+        } else if HttpReply::of(reply).is_some_and(|it| it.has_arrived) && pages.takes_look(request, now) {
             if pages.is_long_poll(path, now)
-                && let Some(content) = whole_content(reply)
+                && let Some(content) = whole_content(reply.body_mut())
             {
                 pages.answered_at_once(path, &content);
             }

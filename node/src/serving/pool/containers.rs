@@ -311,7 +311,7 @@ impl Member {
     /// Notes what the engine says. `now` is `None` if this run has ended. Returns whether that changes who gets calls.
     fn observe(&self, now: Option<&Container>) -> bool {
         let event = match now.map(|it| (it.state, &it.health)) {
-            None => Event::EngineSaid(health::Engine::Ended),
+            None => Event::EngineSaid(health::Engine::Stopping),
             Some((State::Stopping(until), _)) => {
                 Event::Stopping { is_late: Instant::now() + LAST_MOMENTS > until }
             }

@@ -1,6 +1,6 @@
 //! An HTTP [`message`](super::message) on the wire between a proxy and a node, as the body of a gRPC call.
 //!
-//! The body is made of [`Part`]s. The first has the head, and as much of the content as had arrived. The application's headers are
+//! The body is made of parts. The first has the head, and as much of the content as had arrived. The application's headers are
 //! inside it, so they never mix with ours.
 //!
 //! The head of a reply's envelope says how the request has ended, and the body follows although that is a gRPC status. After
@@ -17,8 +17,8 @@ use http_body_util::{BodyStream, Full, StreamBody};
 use tokio::sync::oneshot;
 use tonic::{Status, body::Body};
 
-use self::parts::{Content, Direction, Reader, body_of, malformed};
-pub use self::parts::{Part, first_part, read_fields, write_fields};
+use self::parts::{Content, Direction, Part, Reader, body_of, malformed};
+pub use self::parts::{first_part, read_fields, write_fields};
 use super::{
     OTHER_ROUTES,
     message::{HttpReply, HttpRequest, later, whole_content},

@@ -74,6 +74,8 @@ pub struct HttpReply {
     pub status: StatusCode,
     /// Those of the application.
     pub headers: HeaderMap,
+    /// The whole body had arrived when the reply was passed on. If trailers follow it, it still has no exact size.
+    pub has_arrived: bool,
     /// The body may never end: server-sent events, or a connection after an upgrade.
     pub is_subscription: bool,
     /// The member of the channel that has answered.
@@ -125,6 +127,11 @@ impl<B: HttpBody<Data = Bytes> + Unpin> Begun<B> {
     /// Whether `data` is all that there is.
     pub fn is_whole(&self) -> bool {
         self.rest.is_none() && self.trailers.is_none()
+    }
+
+    /// Whether all has been read, also any trailers.
+    pub fn has_arrived(&self) -> bool {
+        self.rest.is_none()
     }
 
     /// Reads what the body gives within `patience`, until there are `limit` bytes.

@@ -45,7 +45,7 @@ type Polled = Poll<Option<Result<Frame<Bytes>, Status>>>;
 
 /// A message of an envelope. Nodes and proxies of different releases exchange it, so its tags must not change.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Part {
+pub(super) struct Part {
     /// In the head of a request.
     #[prost(bytes = "bytes", tag = "1")]
     pub method: Bytes,
@@ -71,7 +71,7 @@ pub struct Part {
 
 impl Part {
     /// The part as a gRPC message.
-    pub fn framed(&self) -> Bytes {
+    pub(super) fn framed(&self) -> Bytes {
         let length = self.encoded_len();
         let mut message = Vec::with_capacity(PREFIX_BYTES + length);
         message.put_u8(0);
@@ -81,7 +81,7 @@ impl Part {
     }
 }
 
-/// The gRPC message with which the envelope of a request begins. A node also hashes it for each request, so no [`Part`] is built.
+/// The gRPC message with which the envelope of a request begins. A node also hashes it for each request, so no `Part` is built.
 pub fn first_part(request: &HttpRequest) -> Vec<u8> {
     let HttpRequest { method, target, headers, data, is_whole, .. } = request;
     let (method, target, fields) = (method.as_str(), target.as_str(), size_of_fields(headers));
