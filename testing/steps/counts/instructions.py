@@ -5,6 +5,7 @@ testing/steps/counts/instructions.py WARDKEEP [--only NAME] [--keep FOLDER]
 
 WARDKEEP is an optimised build. It needs valgrind, nginx as the servers, and h2load as the caller of gRPC. Only the threads
 that serve requests count: what the others do depends on the time, and that passes fifty times faster under callgrind.
+On a busy machine, some requests are late and get hedges. So the least of several rounds counts.
 """
 
 import argparse
@@ -21,7 +22,9 @@ from pathlib import Path
 
 from helpers import until
 
-REQUESTS = 2_000
+ROUNDS = 8
+REQUESTS = 250
+SERVES = "wardkeep_proxy::port"
 COPIES = 3
 MESSAGE = b"\0\0\0\0\x64\x0a\x62" + b"x" * 98
 
@@ -129,20 +132,25 @@ def count(wardkeep: str, way: str, protocol: str, keep: Path | None) -> int:
             subprocess.run(["callgrind_control", order, str(counted.pid)], check=True, capture_output=True)
 
         until(answers, f"{way} answers under callgrind")
-        ask(REQUESTS)
+        ask(ROUNDS * REQUESTS)
         tell_callgrind("--zero")
-        ask(REQUESTS)
-        tell_callgrind("--dump")
+        for _ in range(ROUNDS):
+            ask(REQUESTS)
+            tell_callgrind("--dump")
 
-        total = 0
-        for thread in folder.glob("counted.1-*"):
-            text = thread.read_text()
-            if "wardkeep_proxy::port" in text:
-                total += int(re.search(r"(?m)^totals: (\d+)", text)[1])
-                if keep:
-                    shutil.copy(thread, keep / f"{way}-{protocol}")
-        assert total > 0, "no thread has served requests"
-        return total // REQUESTS
+        serving = [
+            {thread: text for thread in folder.glob(f"counted.{number}-*") if SERVES in (text := thread.read_text())}
+            for number in range(1, ROUNDS + 1)
+        ]
+        assert all(serving), "no thread has served requests"
+        least = min(serving, key=total)
+        for thread in least if keep else []:
+            shutil.copy(thread, keep / f"{way}-{protocol}")
+        return total(least) // REQUESTS
+
+
+def total(threads: dict[Path, str]) -> int:
+    return sum(int(count) for text in threads.values() for count in re.findall(r"(?m)^totals: (\d+)", text))
 
 
 def main() -> None:
