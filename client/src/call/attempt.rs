@@ -19,7 +19,7 @@ use wardkeep_proto::{
 
 use crate::{
     Attempt, AttemptError, AttemptPhase, CallError, Ending,
-    balance::Subchannel,
+    balance::{Sample, Subchannel},
     call::{AttemptOutcome, Call, Outcome, Record, Verdict, lost, progress::Progress},
     connection::BoxError,
 };
@@ -137,6 +137,12 @@ impl RunningAttempt {
             return AttemptOutcome::Refused(Error::from_status(status), reply, None);
         }
         lost(&self.link.peer, &**error)
+    }
+
+    /// The outcome of an attempt that a channel of the user has not taken within this time.
+    pub(super) fn not_sent(&self, limit: Duration) -> AttemptOutcome {
+        self.link.record(Instant::now(), self.call.method.key, Sample::Unreachable);
+        AttemptError::NotSent { uri: self.link.peer.uri.clone(), limit }.into()
     }
 
     /// What becomes of the work if the attempt is cancelled.

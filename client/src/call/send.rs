@@ -16,8 +16,7 @@ use wardkeep_proto::{
 };
 
 use crate::{
-    AttemptError, AttemptPhase,
-    balance::Sample,
+    AttemptPhase,
     call::{AttemptOutcome, attempt::RunningAttempt, classify::broken_reply, lost},
     connection::{AnyChannel, BoxError, BoxFuture, FROZEN},
 };
@@ -198,10 +197,7 @@ impl RunningAttempt {
                 Err(_) if self.progress.phase() > AttemptPhase::Connect => return Ok(sending.await),
                 // The member answers other calls, so this one is only waiting for a free stream.
                 Err(_) if link.signs_of_life.load(Relaxed) > signs_of_life => {}
-                Err(_) => {
-                    link.record(Instant::now(), self.call.method.key, Sample::Unreachable);
-                    return Err(AttemptError::NotSent { uri: link.peer.uri.clone(), limit }.into());
-                }
+                Err(_) => return Err(self.not_sent(limit)),
             }
         }
     }

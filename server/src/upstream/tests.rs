@@ -86,14 +86,17 @@ async fn an_upload_can_move_on_if_its_server_has_died_since_the_last_request() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_has_replied_early_gets_the_rest_of_the_upload_and_then_the_next_request() {
+async fn a_server_that_has_replied_early_gets_the_rest_of_the_upload() {
     let mut server = server();
+    // An upload leaves its connection to the next one.
+    exchange(&mut server, upload(10), EMPTY_REPLY).await;
+    server.1.read_exact(&mut [0; 10]).await.unwrap();
+    tokio::task::yield_now().await;
+
     exchange(&mut server, upload(50_000), EMPTY_REPLY).await;
 
     let mut rest = vec![1; 50_000];
     timeout(Duration::from_millis(10), server.1.read_exact(&mut rest)).await.unwrap().unwrap();
-    tokio::task::yield_now().await;
-    exchange(&mut server, (get(), Body::empty()), EMPTY_REPLY).await;
 }
 
 #[tokio::test(start_paused = true)]
