@@ -75,6 +75,7 @@ pub struct HttpReply {
     /// Those of the application.
     pub headers: HeaderMap,
     /// The whole body had arrived when the reply was passed on. If trailers follow it, it still has no exact size.
+    /// An envelope does not carry this.
     pub has_arrived: bool,
     /// The body may never end: server-sent events, or a connection after an upgrade.
     pub is_subscription: bool,
