@@ -27,22 +27,34 @@ thread_local! {
     static PLACE: Cell<Option<Place>> = const { Cell::new(None) };
 }
 
-/// Installs a panic hook that prints nothing for panics in a ward's code, because the error made from them is
-/// logged. All other panics go to the previous hook, unless nobody reads stderr: that hook would wait for ever.
+/// Installs a panic hook that notes the place of a panic in a ward's code. All panics then go to the previous hook, unless
+/// nobody reads stderr: that hook would wait for ever. Rust's default hook is left out if the log will have the panic.
 pub fn install_hook() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         let before = std::panic::take_hook();
+        // Taking a hook leaves the default one in its place.
+        let is_default = std::ptr::eq(&*before, &*std::panic::take_hook());
         std::panic::set_hook(Box::new(move |info| {
             if Frames::end_here() {
                 PLACE.set(info.location().map(|at| (at.file().to_owned(), at.line(), Frames::capture())));
-            } else if log_queue::flush() {
+                if is_default && will_be_logged() {
+                    return;
+                }
+            }
+
+            if log_queue::flush() {
                 before(info);
             } else {
                 log_queue::write(format!("{info}\n").as_bytes());
             }
         }));
     });
+}
+
+/// Whether a panic in a ward's code can be caught, and somebody takes the log line of its error.
+fn will_be_logged() -> bool {
+    cfg!(panic = "unwind") && tracing::event_enabled!(target: "wardkeep::error", tracing::Level::ERROR)
 }
 
 /// Converts a panic that was just caught on this thread into a malformed error.
