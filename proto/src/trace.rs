@@ -95,3 +95,9 @@ pub fn traceparent(span: &Span) -> Option<String> {
 pub fn current_trace_id() -> Option<String> {
     opentelemetry::trace_id(&Span::current())
 }
+
+/// The same for any span.
+#[doc(hidden)]
+pub fn trace_id(span: &Span) -> Option<String> {
+    if span.is_disabled() { None } else { opentelemetry::trace_id(span) }
+}

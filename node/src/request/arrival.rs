@@ -15,7 +15,7 @@ use wardkeep_proto::{
     trace,
 };
 
-use super::{Call, Registration, access, outcome::Timing};
+use super::{Call, Registration, access, layers::LayeredCall, outcome::Timing};
 use crate::{
     attempts::{Arrival, AttemptRegistry, Origin},
     overload::Priority,
@@ -68,10 +68,14 @@ impl Arrived {
         let is_http = is_http(&context.method);
 
         context.enter(incarnation.place().served_by.clone(), at);
-        let span = call_span!(context.traceparent.is_some(), "ward.call", otel.name = %context.method, otel.kind = "server",
+        let mut span = call_span!(context.traceparent.is_some(), "ward.call", otel.name = %context.method, otel.kind = "server",
             rpc.system = "grpc", ward = %incarnation.ward, incarnation = incarnation.number,
             request = %context.request_id, attempt = context.attempt);
         trace::follow(&span, headers);
+        let layered = request.extensions().get::<Arc<LayeredCall>>().cloned();
+        if let Some(layered) = &layered {
+            span = layered.span_for_handler(span);
+        }
 
         let origin = Origin::of(headers, options);
         options.is_recorded = origin == Origin::Proxy;
@@ -109,6 +113,7 @@ impl Arrived {
                 options,
             ),
             span,
+            layered,
             is_local,
             priority,
             tenant: Default::default(),

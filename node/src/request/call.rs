@@ -35,7 +35,7 @@ use crate::{
     attempts::{Attempt, Ticket},
     error::NodeError,
     overload::{Priority, Tenant, TenantCall},
-    request::outcome::Timing,
+    request::{layers::LayeredCall, outcome::Timing},
     utilisation,
     ward::{CallParts, Incarnation, Live, OnPanic, Panicked},
 };
@@ -45,6 +45,8 @@ pub(crate) struct Call {
     pub(crate) live: Arc<Live>,
     pub(crate) parts: Arc<CallParts>,
     pub(crate) span: tracing::Span,
+    /// Set if the node has layers.
+    pub(super) layered: Option<Arc<LayeredCall>>,
     /// Its sender is in this process, and needs no headers to hear of an HTTP reply.
     pub(crate) is_local: bool,
     pub(crate) priority: Priority,
@@ -104,6 +106,7 @@ impl Call {
             live: first.live.clone(),
             parts: CallParts::new(first.context().clone(), caller, Some(cancellation), None, options),
             span: first.span.clone(),
+            layered: None,
             is_local: false,
             priority: first.priority,
             tenant: first.tenant.clone(),
@@ -115,6 +118,14 @@ impl Call {
     /// Whether the response headers are sent as soon as the work begins.
     pub(crate) fn is_tied(&self) -> bool {
         self.parts.options.is_tied
+    }
+
+    /// Runs work that may outlive the caller. The work has to end with the incarnation.
+    pub(super) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+        match &self.layered {
+            Some(layered) => layered.keep(Box::pin(work)),
+            None => drop(self.incarnation().home.runtime.spawn(work)),
+        }
     }
 
     pub(crate) fn context(&self) -> &Arc<RequestContext> {

@@ -84,7 +84,7 @@ pub(crate) async fn serve(
         Ok(FoundReply::Wait(waiting)) => waiting,
         Ok(FoundReply::Answer(answer)) => {
             let reply = answer.to_response(&call, Some("replayed"));
-            return if call.is_tied() { early_headers::respond(call, ready(reply)) } else { reply };
+            return respond(call, ready(reply)).await;
         }
         // Nobody reads this reply, so it is not logged.
         Ok(FoundReply::CallerGone) => return refuse(NodeError::Cancelled.into()),
@@ -103,7 +103,20 @@ pub(crate) async fn serve(
             Err(error) => answered_call.fail(error),
         }
     };
-    if call.is_tied() { early_headers::respond(call, answer) } else { answer.await }
+    respond(call, answer).await
+}
+
+/// Responds to a call whose work has begun.
+async fn respond(
+    call: Arc<Call>,
+    answer: impl Future<Output = Response<Body>> + Send + 'static,
+) -> Response<Body> {
+    match &call.layered {
+        Some(layered) => layered.begin(&call),
+        None if call.is_tied() => return early_headers::respond(call, answer),
+        None => {}
+    }
+    answer.await
 }
 
 enum FoundReply {
@@ -182,7 +195,7 @@ async fn find(
                     _ticket: ticket,
                 };
                 let execution = running.execute(call.clone(), request);
-                drop(incarnation.work().spawn_on(execution, &incarnation.home.runtime));
+                call.spawn(incarnation.work().track_future(execution));
                 return Ok(FoundReply::Wait(waiting));
             }
             Found::ReplyGone => return Err(NodeError::AlreadyDone { method: key.1.to_string() }.into()),

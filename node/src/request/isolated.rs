@@ -37,16 +37,24 @@ pub(crate) fn serve(
 ) -> impl Future<Output = Response<Body>> + Send + use<> {
     let runtime = &call.incarnation().home.runtime;
     let run = AbortOnDropHandle::new(runtime.spawn(call.clone().handle(permit, registration, request)));
-    async move {
-        tokio::select! {
-            biased;
-            // Panics are caught inside the task. It fails only if the runtime shuts down.
-            ended = run => ended.unwrap_or_else(|_| call.fail(call.within(|| NodeError::Cancelled.into()))),
-            () = overdue(call.clone()) => {
-                let response = call.fail(call.error_after_start());
-                call.mark_answered();
-                response
-            }
+    unless_overdue(call.clone(), async move {
+        // Panics are caught inside the task. It fails only if the runtime shuts down.
+        run.await.unwrap_or_else(|_| call.fail(call.within(|| NodeError::Cancelled.into())))
+    })
+}
+
+/// Waits for the answer from the task of a handler.
+pub(super) async fn unless_overdue(
+    call: Arc<Call>,
+    answer: impl Future<Output = Response<Body>>,
+) -> Response<Body> {
+    tokio::select! {
+        biased;
+        response = answer => response,
+        () = overdue(call.clone()) => {
+            let response = call.fail(call.error_after_start());
+            call.mark_answered();
+            response
         }
     }
 }

@@ -14,6 +14,7 @@ pub(crate) mod early_headers;
 mod envelope;
 pub(crate) mod handler;
 pub(crate) mod isolated;
+mod layers;
 pub(crate) mod outcome;
 pub(crate) mod routes;
 pub(crate) mod shadowed;
@@ -37,7 +38,7 @@ use futures_util::{
 };
 use http::{Request, Response};
 use tonic::body::Body;
-use tower::{Service, util::BoxCloneSyncService};
+use tower::{Service, service_fn, util::BoxCloneSyncService};
 use wardkeep_proto::{
     attempt::{LocalAttempt, LocalNode},
     headers,
@@ -175,7 +176,7 @@ impl Routing {
                 well_formed::serve(self.place.clone(), &**service, request)
             }
             Some(RouteTarget::Ward(route)) => match &self.layered {
-                Some(layered) => well_formed::serve(self.place.clone(), &**layered, request),
+                Some(layered) => layers::serve(self.place.clone(), layered, request),
                 None => self.call_ward(route, Arrived::read(&request), request),
             },
             None => Box::pin(ready(self.place.no_such_service(&request))),
@@ -301,7 +302,11 @@ fn run(
         //    stopped.
         //    `handler` makes its errors well-formed. `body` applies the same limits to the reply, up to its last
         //    byte.
-        if call.is_tied() {
+        if let Some(layered) = &call.layered {
+            // It has a task of its own already.
+            layered.begin(&call);
+            call.handle(permit, registration, request).await
+        } else if call.is_tied() {
             // The caller sent the request to several nodes, and needs to know as soon as one of them begins. The
             // handler makes progress, and ends at its deadline, even if the caller does not read.
             let answer = isolated::serve(call.clone(), permit, registration, request);
@@ -321,7 +326,8 @@ impl Routing {
         if !layers.is_empty() {
             // This copy has no layers yet, so behind the last layer it calls the wards directly. It trusts
             // its callers, because the layers and the log see errors in full.
-            let wards = Wards::new(Router(Arc::new(self.clone())));
+            let wards = Router(Arc::new(self.clone()));
+            let wards = Wards::new(service_fn(move |request| layers::call_wards(wards.clone(), request)));
             self.layered = Some(Arc::new(layers.into_iter().rfold(wards, |wards, layer| layer(wards))));
         }
         Router(Arc::new(Self { audience, ..self }))

@@ -14,7 +14,7 @@ const LONGEST: Duration = Duration::from_secs(60);
 const BEFORE_DEADLINE: Duration = Duration::from_millis(10);
 
 impl Handler {
-    /// Moves the call to a task of its own, if it is a loser that is to run on. That task ends with the incarnation.
+    /// Lets the call go on without its caller, if it is a loser that is to run on. It ends with the incarnation.
     pub(super) fn run_on(&mut self) -> bool {
         let Some(guard) = &self.guard else { return false };
         let Some(ticket) = &guard.registration.ticket else { return false };
@@ -35,7 +35,7 @@ impl Handler {
             interruption: Default::default(),
         };
         let incarnation = self.call.incarnation().clone();
-        self.call.incarnation().home.runtime.spawn(async move {
+        self.call.spawn(async move {
             tokio::select! {
                 biased;
                 () = incarnation.stopped() => {}

@@ -2,6 +2,7 @@
 
 mod dedupe;
 mod gate;
+mod layers;
 mod overload;
 mod program;
 mod race;
