@@ -58,6 +58,7 @@ use crate::{
     process::{inheritance::Inheritance, output_files},
     reexec,
     request::{Audience, NodeLayer, RouteTable, Routing, Wards},
+    restart_hook::RestartHook,
     state_dir::StateDir,
     trial::candidate,
     ward::{Ward, WardTable, rules},
@@ -82,6 +83,7 @@ pub struct NodeBuilder {
     limits: Limits,
     insecure: bool,
     restartable: bool,
+    before_restart: RestartHook,
     is_part_of_up: bool,
     /// What the file of `wardkeep up` has for its supervisor.
     limits_of_file: v1::CallLimits,
@@ -225,6 +227,8 @@ impl NodeBuilder {
     /// Health checks, reflection and the services that wardkeep's own clients use are not inside the layer.
     /// They still answer when a limit is reached or a token is missing.
     ///
+    /// A handler runs within the layer's future, so it has the layer's span and task-local values.
+    ///
     /// ```
     /// use tower::limit::ConcurrencyLimitLayer;
     /// use wardkeep_node::Node;
@@ -308,6 +312,29 @@ impl NodeBuilder {
     /// memory. Without it, such a group is quarantined at once, and only an operator can restart the node.
     pub fn restartable(mut self) -> Self {
         self.restartable = true;
+        self
+    }
+
+    /// Sets what the program does before a restart in place, such as `wardkeep node restart`. [`Node::run_until`] does not
+    /// return then, so the code after it does not run. Stop your other servers here, and flush what you have buffered.
+    ///
+    /// `shut_down` runs when the wards have stopped, and gets as much time as they had. It may complete the future that
+    /// you have given to `run_until`: from then on, only SIGTERM and SIGINT call the restart off.
+    ///
+    /// ```
+    /// use tokio_util::{sync::CancellationToken, task::TaskTracker};
+    /// use wardkeep_node::{Node, NodeBuilder};
+    ///
+    /// fn node(stop: CancellationToken, tasks: TaskTracker) -> NodeBuilder {
+    ///     Node::builder("shop-1").before_restart(async move {
+    ///         stop.cancel();
+    ///         tasks.close();
+    ///         tasks.wait().await;
+    ///     })
+    /// }
+    /// ```
+    pub fn before_restart(mut self, shut_down: impl Future<Output = ()> + Send + 'static) -> Self {
+        self.before_restart = RestartHook::new(Box::pin(shut_down));
         self
     }
 
@@ -546,6 +573,7 @@ impl NodeBuilder {
             runtime: RuntimeWatch::start(),
             reexec: Arc::new(plan),
             restartable: self.restartable,
+            before_restart: self.before_restart,
             is_part_of_up: self.is_part_of_up,
             upgrade_orders: None,
             inheritance: self.inheritance.map(|it| *it),
@@ -680,6 +708,7 @@ impl Node {
             limits: Limits::default(),
             insecure: false,
             restartable: false,
+            before_restart: RestartHook::default(),
             is_part_of_up: false,
             limits_of_file: v1::CallLimits::default(),
             notifies_systemd: false,

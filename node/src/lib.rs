@@ -46,6 +46,7 @@ mod overload;
 mod process;
 mod reexec;
 mod request;
+mod restart_hook;
 mod results;
 mod serving;
 mod stall;

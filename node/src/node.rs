@@ -181,7 +181,7 @@ impl Node {
     /// the background.
     ///
     /// If a steward or an operator restarts the node in place, a new image of the program replaces this
-    /// process, and this does not return.
+    /// process, and this does not return. See [`NodeBuilder::before_restart`](crate::NodeBuilder::before_restart).
     ///
     /// # Errors
     /// Fails if another node with this name is attending the supervisor, or if a restart in place failed. The

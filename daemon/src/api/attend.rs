@@ -101,7 +101,9 @@ impl Stewardship for Attend {
         let peer = request.remote_addr().map(|address| address.ip());
         let mut up = request.into_inner();
         let refused = |error: Error| refuse(error, &self.error_buffer);
-        let mut hello = first_message(&mut up).await.map_err(refused)?;
+        let Some(mut hello) = first_message(&mut up).await.map_err(refused)? else {
+            return Ok(Response::new(Box::pin(stream::empty())));
+        };
         let boot = validate::check(&hello).map_err(|what| refused(protocol(what)))?;
         self.speaks_as_itself(hello.node.get_or_insert_default(), "Attend")?;
         truncate::hello(&mut hello);
@@ -134,20 +136,28 @@ fn protocol(what: impl Into<String>) -> Error {
     SupervisorError::Protocol(what.into()).into()
 }
 
-/// A message that cannot be decoded is the node's mistake. Other errors are passed on as they are.
-fn unreadable(status: &Status) -> Error {
-    match status.code() {
-        Code::OutOfRange | Code::Internal | Code::InvalidArgument => protocol(status.message()),
-        _ => Error::from_status(status),
-    }
+/// The node's next message. `None` if the node has ended the session or the connection has broken, as in any restart.
+///
+/// # Errors
+/// Fails if a message cannot be decoded.
+async fn next_message(up: &mut Streaming<v1::NodeMessage>) -> Result<Option<v1::NodeMessage>, Error> {
+    let status = match up.message().await {
+        Ok(message) => return Ok(message),
+        Err(status) => status,
+    };
+    // Errors of the connection can have the same codes, but they have a source.
+    let is_undecodable = matches!(status.code(), Code::OutOfRange | Code::Internal | Code::InvalidArgument)
+        && std::error::Error::source(&status).is_none();
+    if is_undecodable { Err(protocol(status.message())) } else { Ok(None) }
 }
 
-async fn first_message(up: &mut Streaming<v1::NodeMessage>) -> Result<v1::Hello, Error> {
-    match timeout(HELLO_TIMEOUT, up.message()).await {
-        Ok(Ok(Some(v1::NodeMessage { kind: Some(Up::Hello(hello)) }))) => Ok(hello),
+/// `None` if the node has gone before it has said anything.
+async fn first_message(up: &mut Streaming<v1::NodeMessage>) -> Result<Option<v1::Hello>, Error> {
+    match timeout(HELLO_TIMEOUT, next_message(up)).await {
+        Ok(Ok(Some(v1::NodeMessage { kind: Some(Up::Hello(hello)) }))) => Ok(Some(hello)),
         Ok(Ok(Some(_))) => Err(protocol("its first message is not Hello")),
-        Ok(Ok(None)) => Err(protocol("it ended the session without a Hello")),
-        Ok(Err(status)) => Err(unreadable(&status)),
+        Ok(Ok(None)) => Ok(None),
+        Ok(Err(error)) => Err(error),
         Err(_) => Err(protocol(format!("no Hello within {HELLO_TIMEOUT:?}"))),
     }
 }
@@ -161,18 +171,12 @@ async fn read(
     error_buffer: ErrorBuffer,
 ) -> Option<Status> {
     loop {
-        let kind = match up.message().await {
+        let kind = match next_message(&mut up).await {
             Ok(Some(v1::NodeMessage { kind: Some(kind) })) => kind,
             // A message of a later version of the protocol.
             Ok(Some(v1::NodeMessage { kind: None })) => continue,
             Ok(None) => return None,
-            Err(status) => {
-                let error = unreadable(&status);
-                return Some(match error.reason() {
-                    "PROTOCOL" => refuse(error, &error_buffer),
-                    _ => error.into(),
-                });
-            }
+            Err(error) => return Some(refuse(error, &error_buffer)),
         };
         let Some(kind) = bounded(kind) else {
             let error = protocol(format!("a report about more than {} wards", validate::MAX_WARDS));

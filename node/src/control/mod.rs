@@ -54,7 +54,7 @@ use wardkeep_proto::{
 use wardkeep_server::{systemd::Systemd, upgrade::is_leaving, wire};
 use wardkeep_steward::{Event, WardId};
 
-use crate::{reexec::Handover, ward::Ward};
+use crate::{reexec::Handover, restart_hook::HookEnd, ward::Ward};
 
 /// Interval at which heartbeats are collected and deadlines are checked.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(50);
@@ -84,6 +84,7 @@ pub(crate) async fn run(setup: Box<Setup>) -> Result<(), Error> {
         session: JoinSet::new(),
         session_events,
         welcomed: false,
+        has_left_session: false,
         last_disconnect: String::new(),
         report_sequence: 0,
         report_interval: OWN_REPORT_INTERVAL,
@@ -183,11 +184,14 @@ impl ControlLoop {
         let grace =
             restart.map(|it| wire::to_duration(it.drain_timeout).unwrap_or_else(|| self.time_to_stop()));
         self.setup.systemd.iter().filter(|_| grace.is_none()).for_each(Systemd::stopping);
-        let cut_off = self.leave(grace).await;
+        let mut cut_off = self.leave(grace).await;
         self.setup.host.state.flush();
         // A shutdown that was requested in the meantime takes precedence over the restart.
-        if grace.is_none() || shutdown.is_cancelled() {
-            return Ok(());
+        let Some(grace) = grace.filter(|_| !shutdown.is_cancelled()) else { return Ok(()) };
+        match self.setup.before_restart.run(&self.setup.host.home.runtime, grace).await {
+            HookEnd::Done => {}
+            HookEnd::TimedOut => cut_off.push("before_restart".to_owned()),
+            HookEnd::Signalled => return Ok(()),
         }
         Err(self.setup.reexec.execute(&Handover { held: self.setup.host.held(), cut_off, draining }))
     }
@@ -356,7 +360,7 @@ impl ControlLoop {
             self.publish();
         }
         self.setup.symbolizer.sweep();
-        if self.welcomed && self.link.is_some() {
+        if self.welcomed && self.link.is_some() && !self.has_left_session {
             if let Some(records) = self.setup.symbolizer.next(&self.setup.error_buffer) {
                 self.setup.tracebacks.add(records, now);
             }

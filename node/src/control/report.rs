@@ -126,7 +126,7 @@ impl ControlLoop {
         }
     }
 
-    /// Sends the remaining errors before the node ends, for example why a ward did not stop cleanly.
+    /// Sends the remaining errors before a successor takes over.
     pub(crate) async fn send_last_errors(&mut self) {
         self.send_errors_due(Duration::MAX);
         while self.link.is_some() {

@@ -33,8 +33,8 @@ use wardkeep_proto::{
     supervisors::Supervisors,
     tls::{Connector, Io, Tls},
     v1::{
-        ClaimNameRequest, DeadProcess, NodeInfo, NodeMessage, RequestRules, StewardMessage,
-        node_message::Kind as Up, stewardship_client::StewardshipClient,
+        ClaimNameRequest, DeadProcess, ErrorRecords, NodeInfo, NodeMessage, RequestRules, StewardMessage,
+        node_message::Kind as Up, operator_client::OperatorClient, stewardship_client::StewardshipClient,
     },
 };
 use wardkeep_server::{error_buffer::ErrorBuffer, peer};
@@ -196,6 +196,17 @@ pub(crate) async fn claim(
         }
         Some(Ok(granted)) => Ok(granted.into_inner().rules),
         _ => Ok(None),
+    }
+}
+
+/// Sends errors after the session has ended. If that fails, they are only in the log.
+pub(crate) async fn record_errors(supervisor: &Supervisor, messages: Vec<ErrorRecords>) {
+    let Ok((channel, _)) = supervisor.connect().await else { return };
+    let mut operator = OperatorClient::new(Checked(channel));
+    for message in messages {
+        if operator.record_errors(message).await.is_err() {
+            return;
+        }
     }
 }
 

@@ -1,14 +1,17 @@
 //! Shuts the node down, either for good or before a restart in place.
 
-use std::time::Duration;
+use std::{iter::from_fn, time::Duration};
 
 use tokio::time::{Instant, sleep_until, timeout};
 use wardkeep_proto::v1::{self, node_message::Kind as Up, steward_message::Kind as Down};
 use wardkeep_server::{systemd::Systemd, wire::EXTRA_STOP_TIME};
 
 use crate::control::{
-    ControlLoop, GOODBYE_TIMEOUT, OWN_TASKS_TIMEOUT, SERVER_STOP_TIMEOUT, SessionEvent, sweep_timer,
+    ControlLoop, GOODBYE_TIMEOUT, OWN_TASKS_TIMEOUT, SERVER_STOP_TIMEOUT, SessionEvent, session, sweep_timer,
 };
+
+/// How long a leaving node waits for the supervisor to take its last errors. That needs a new connection.
+const LAST_ERRORS_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl ControlLoop {
     /// How long all wards together may take to stop, unless an operator says otherwise.
@@ -27,9 +30,8 @@ impl ControlLoop {
         // also gets no more than its own grace, and the budget is enough for that of each program.
         let for_programs = self.setup.host.graces_of_programs().saturating_add(EXTRA_STOP_TIME);
         let patience = grace.unwrap_or_else(|| self.time_to_stop().max(for_programs));
-        // Before the wards stop, so that the supervisor does not take their ends for failures.
-        let stops_within = Some(wardkeep_proto::duration(patience));
-        self.send(Up::Goodbye(v1::Goodbye { restarting: grace.is_some(), stops_within }));
+        let runs_hook = grace.is_some() && self.setup.before_restart.is_set();
+        self.say_goodbye(grace.is_some(), if runs_hook { patience.saturating_mul(2) } else { patience });
         self.pending_actions.clear();
         self.finish_release_commands().await;
         if grace.is_none() {
@@ -83,7 +85,7 @@ impl ControlLoop {
         self.setup.ending.stop();
         let _ = timeout(SERVER_STOP_TIMEOUT, self.setup.server.join_next()).await;
         self.setup.host.home.fatal_requests.close();
-        let _ = timeout(GOODBYE_TIMEOUT, self.send_last_errors()).await;
+        let _ = timeout(LAST_ERRORS_TIMEOUT, self.record_last_errors()).await;
         if self.link.take().is_some() {
             // Our side of the session is closed now. The supervisor closes its side when it has read
             // everything.
@@ -93,6 +95,28 @@ impl ControlLoop {
             let _ = timeout(GOODBYE_TIMEOUT, closed).await;
         }
         cut_off
+    }
+
+    /// Call it before the wards stop, so that the supervisor does not take their ends for failures. It then ends the session.
+    fn say_goodbye(&mut self, restarting: bool, stops_within: Duration) {
+        let stops_within = Some(wardkeep_proto::duration(stops_within));
+        self.send(Up::Goodbye(v1::Goodbye { restarting, stops_within }));
+        self.has_left_session = self.welcomed;
+    }
+
+    /// Sends the errors that the session has not taken, for example why a ward did not stop cleanly. They get no function
+    /// names, because reading those would delay a restart.
+    async fn record_last_errors(&mut self) {
+        let Some(supervisor) = self.setup.supervisor.clone().filter(|_| self.has_left_session) else {
+            return;
+        };
+        let setup = &mut *self.setup;
+        let mut messages = Vec::from_iter(from_fn(|| setup.tracebacks.take(&setup.host, Duration::MAX)));
+        messages.extend(setup.symbolizer.abandon());
+        messages.extend(from_fn(|| setup.error_buffer.take()));
+        if !messages.is_empty() {
+            session::record_errors(&supervisor, messages).await;
+        }
     }
 
     /// A migration must not end half way, and needs its database. Its `release_timeout` bounds this.

@@ -29,6 +29,7 @@ use crate::{
     process::inheritance::Inheritance,
     reexec,
     request::RouteTable,
+    restart_hook::RestartHook,
     ward::{Ward, WardTable},
 };
 
@@ -150,6 +151,7 @@ pub(crate) struct Setup {
     pub(crate) owner_requests: mpsc::Receiver<OwnerRequest>,
     pub(crate) runtime: RuntimeWatch,
     pub(crate) reexec: Arc<reexec::Plan>,
+    pub(crate) before_restart: RestartHook,
     /// A steward may restart the node in place, not only an operator.
     pub(crate) restartable: bool,
     pub(crate) is_part_of_up: bool,
@@ -182,6 +184,8 @@ pub(crate) struct ControlLoop {
     pub(crate) session_events: mpsc::Receiver<SessionEvent>,
     /// The supervisor has accepted the node in this session.
     pub(crate) welcomed: bool,
+    /// The node has said goodbye to a supervisor, which takes no more messages in that session.
+    pub(crate) has_left_session: bool,
     /// Why the last session ended. The same reason is not logged again.
     pub(crate) last_disconnect: String,
     pub(crate) report_sequence: u64,

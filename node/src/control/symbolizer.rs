@@ -34,6 +34,8 @@ const SYMBOLS_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) struct Symbolizer {
     /// Works on one message at a time. Others wait in the error buffer, which is bounded.
     work: JoinSet<(v1::ErrorRecords, Option<Symbols>)>,
+    /// That message as it was.
+    unnamed: Option<v1::ErrorRecords>,
     /// The debug information, and when it was last used.
     symbols: Option<(Symbols, Instant)>,
     /// Adds no names, so that it needs no thread.
@@ -44,6 +46,12 @@ impl Symbolizer {
     /// Whether a message is being worked on.
     pub(crate) fn is_busy(&self) -> bool {
         !self.work.is_empty()
+    }
+
+    /// The message that is being worked on, without names.
+    pub(crate) fn abandon(&mut self) -> Option<v1::ErrorRecords> {
+        self.work.detach_all();
+        self.unnamed.take()
     }
 
     /// Drops debug information that is no longer used.
@@ -61,6 +69,7 @@ impl Symbolizer {
     /// The next message for the supervisor, if one is ready. Never blocks.
     pub(crate) fn next(&mut self, error_buffer: &ErrorBuffer) -> Option<v1::ErrorRecords> {
         if let Some(done) = self.work.try_join_next() {
+            self.unnamed = None;
             let (message, symbols) = done.ok()?;
             self.symbols = symbols.map(|symbols| (symbols, Instant::now()));
             return Some(message);
@@ -72,6 +81,7 @@ impl Symbolizer {
         if cfg!(not(feature = "symbols")) || self.without_names || message.records.is_empty() {
             return Some(message);
         }
+        self.unnamed = Some(message.clone());
         let mut symbols = self.symbols.take().map(|(symbols, _)| symbols);
         self.work.spawn_blocking(move || {
             // If this panics, perhaps because of invalid debug information, the records are sent without

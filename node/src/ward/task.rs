@@ -14,7 +14,7 @@ use std::{
 
 use futures_util::FutureExt as _;
 use tokio::{task::JoinHandle, time::timeout};
-use wardkeep_proto::{Error, outgoing, v1};
+use wardkeep_proto::{Error, error::Code as StatusCode, outgoing, v1};
 use wardkeep_server::panics::Contained;
 
 use crate::stall::{Code, Tracked};
@@ -123,9 +123,11 @@ async fn wait_for_end(mut running: Running, incarnation: Arc<Incarnation>, grace
         return incarnation.abandon(ready(()));
     }
     match outcome {
-        // A panic during the stop is reported. An error is not: usually it only says that the task was
-        // cancelled.
-        Ok(Some(Err(panic))) => Ended::new(v1::ExitKind::Stopped).with_error(panic),
+        // It only passes on that it was told to stop.
+        Ok(Some(Ok(Err(error)))) if error.code() == StatusCode::Cancelled => {
+            Ended::new(v1::ExitKind::Stopped)
+        }
+        Ok(Some(Ok(Err(error)) | Err(error))) => Ended::new(v1::ExitKind::Stopped).with_error(error),
         _ => Ended::new(v1::ExitKind::Stopped),
     }
 }

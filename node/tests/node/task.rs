@@ -298,3 +298,23 @@ async fn a_node_whose_future_is_dropped_stops_its_wards_even_if_its_handle_is_ke
     })
     .await;
 }
+
+#[tokio::test]
+async fn an_error_during_a_stop_is_reported_unless_it_only_says_that_the_task_was_stopped() {
+    let flushes = Ward::task("flushes", |context| async move {
+        context.cancelled().await;
+        Err(wardkeep_proto::error::Bug::because("the last batch is lost"))
+    });
+    let obeys = Ward::task("obeys", |context| async move {
+        context.cancelled().await;
+        Ok(context.preempt_point()?)
+    });
+    let node = within(node([flushes, obeys])).await;
+    let snapshots = node.handle.snapshots();
+    within(node.all_running()).await;
+    within(node.stop()).await;
+
+    let last = snapshots.borrow().clone();
+    assert_eq!(find(&last, "flushes").status, "the last batch is lost");
+    assert_eq!(find(&last, "obeys").status, "");
+}

@@ -1,5 +1,6 @@
 //! `node`: list, show, restart, drain, undrain, forget and [remove] nodes.
 
+mod new_build;
 mod remove;
 
 use std::{collections::BTreeSet, time::Duration};
@@ -24,6 +25,7 @@ use wardkeep_report::{
 };
 use wardkeep_server::wire::EXTRA_STOP_TIME;
 
+use self::new_build::LocalProcess;
 use crate::cli::{
     args::{Change, DrainLimit, NodeCommand, list::ListArgs},
     change::{self, Made, Operation, Pace, confirm},
@@ -147,7 +149,13 @@ async fn change_nodes(
         });
         let address = &session.supervisor;
         let outcome = match action {
-            Action::Restart { .. } => session.answer(address, operator.restart_node(request)).await?,
+            Action::Restart { .. } => {
+                let local = LocalProcess::of(nodes[i]).filter(|_| !change.detach);
+                tokio::select! {
+                    outcome = session.answer(address, operator.restart_node(request)) => outcome?,
+                    failure = new_build::failure(local) => return Err(failure),
+                }
+            }
             Action::Drain => session.answer(address, operator.drain_node(request)).await?,
             Action::Undrain => session.answer(address, operator.undrain_node(request)).await?,
             Action::Forget => session.answer(address, operator.forget_node(request)).await?,

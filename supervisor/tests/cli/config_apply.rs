@@ -291,6 +291,45 @@ async fn a_node_that_could_not_start_again_is_not_restarted_and_keeps_running() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_command_says_why_a_new_build_has_not_started() {
+    within(async {
+        let site = Site::empty();
+        site.write_supervisor("");
+        site.write("node.toml", &format!("name = \"n\"\n{}", site.ward("a", "")));
+        let _supervisor = site.supervisor(&[]).await;
+        wardkeep_kit::shell(
+            site.dir.path(),
+            &format!("ln {WARDKEEP} node 2>/dev/null || cp {WARDKEEP} node"),
+        );
+        let mut command = tokio::process::Command::new(site.path("node"));
+        command.args([
+            "serve",
+            "node",
+            "--config",
+            "node.toml",
+            "--listen",
+            "127.0.0.1:0",
+            "--supervisor",
+            &site.uri(),
+        ]);
+        let _node = Process::start(
+            command.current_dir(site.dir.path()).stderr(fs::File::create(site.path("log")).unwrap()),
+        );
+        site.all_run(&["a"]).await;
+
+        // It passes its check.
+        site.write(
+            "new",
+            "#!/bin/sh\ncase $* in *--check) exit 0;; esac\necho 'Error: no database' >&2\nexit 1\n",
+        );
+        wardkeep_kit::shell(site.dir.path(), "rm node && cp new node && chmod +x node");
+        let (code, _, error) = site.run(&["node", "restart", "n", "-y"]).await;
+        assert!(code == 1 && error.contains("its last words: Error: no database"), "{error}");
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn daemons_apply_their_files_when_they_get_sighup() {
     within(async {
         let site = Site::empty();

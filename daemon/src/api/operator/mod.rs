@@ -242,7 +242,9 @@ impl Api {
         let is_away = find_node(&fleet, node)
             .is_some_and(|it| !it.attending || it.verdict() == v1::Verdict::Unreachable);
         let why = match find_ward(&fleet, node, ward) {
-            _ if is_away => "the node does not answer".to_owned(),
+            _ if is_away => {
+                "the node does not answer; if its process has ended, its output says why".to_owned()
+            }
             ward => ward.map(|ward| ward.status).unwrap_or_default(),
         };
         if error.reason() != "NOT_SEEN" || why.is_empty() {
