@@ -5,7 +5,7 @@ use wardkeep_proto::{
     error::symbols::is_in_library,
     prefix,
     text::clean,
-    v1::{Activity, Error, Hop},
+    v1::{Activity, Error, ErrorGroup, ErrorSite, Hop},
 };
 use wardkeep_report::{
     format::{millis, one_line, short_duration, short_id, site, some},
@@ -210,6 +210,19 @@ pub(crate) fn stack(hops: &[Hop]) -> Table {
         ]);
     }
     table
+}
+
+/// What a list says about a group of errors. Its `sites` follow.
+pub fn group_title(group: &ErrorGroup) -> String {
+    match group.sites.len() {
+        0 => group.last_what.clone(),
+        sites => format!("{sites} different errors:"),
+    }
+}
+
+/// `file:line`.
+pub fn source_line(errors: &ErrorSite) -> String {
+    errors.site.as_ref().map(|site| format!("{}:{}", site.file, site.line)).unwrap_or_default()
 }
 
 #[cfg(test)]

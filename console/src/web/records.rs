@@ -82,7 +82,17 @@ pub(super) fn error_groups<'a>(
 ) -> Markup {
     let row = |it: &v1::ErrorGroup| {
         [
-            html! { a href=(link("error", &it.last_id)) { (text(&it.last_what)) } br; small { (text(&it.last_id)) } },
+            html! {
+                @if it.sites.is_empty() {
+                    a href=(link("error", &it.last_id)) { (text(&it.last_what)) } br; small { (text(&it.last_id)) }
+                } @else {
+                    (text(error_text::group_title(it)))
+                    ul { @for site in &it.sites { li {
+                        a href=(link("error", &site.last_id)) { (text(&site.last_what)) } br;
+                        small { (site.count) " at " (text(error_text::source_line(site))) }
+                    } } }
+                }
+            },
             text(it.count),
             text(time(it.last_at, today)),
             text(it.places.join(" ")),

@@ -7,7 +7,7 @@ use std::{
 };
 
 use tokio::time::Instant;
-use wardkeep_proto::{Error, v1};
+use wardkeep_proto::{Error, prefix, v1};
 use wardkeep_server::{error_buffer::ErrorBuffer, throttle::Throttle};
 
 use crate::{error::NAME, fleet::clock::Clock};
@@ -20,6 +20,12 @@ const MAX_IDS_PER_GROUP: usize = 20;
 
 /// Maximum number of places named per group.
 const MAX_PLACES_PER_GROUP: usize = 20;
+
+/// Maximum number of lines of source code named per group. The one that has been quiet for longest makes room.
+const MAX_SITES_PER_GROUP: usize = 16;
+
+/// The text of each is cut to this many bytes, so that the list of all groups stays small.
+const MAX_SITE_TEXT_BYTES: usize = 160;
 
 /// Records in a minute from one node or identity. No node sends as many, and a client must not be able to either.
 const MAX_RECORDS_PER_SENDER: u32 = 80_000;
@@ -74,6 +80,8 @@ impl Totals {
 struct Group {
     summary: v1::ErrorGroup,
     places: BTreeSet<String>,
+    /// Latest first.
+    sites: Vec<v1::ErrorSite>,
     ids: VecDeque<String>,
     /// The arrival count when it was last seen.
     seen: u64,
@@ -140,7 +148,9 @@ impl ErrorStore {
         let is_repeat = self.is_repeat(record);
         let group = self.groups.entry(record.group_hash.clone()).or_default();
         group.seen = self.clock;
-        group.note(record, clock.to_local(record.occurred_at));
+        let at = clock.to_local(record.occurred_at);
+        group.note(record, at);
+        group.note_site(record, at, is_repeat);
         if !is_repeat || group.summary.count == 0 {
             group.summary.count = group.summary.count.saturating_add(1);
         }
@@ -183,6 +193,7 @@ impl ErrorStore {
         groups.sort_by_key(|group| std::cmp::Reverse(group.seen));
         let summary = |group: &Group| v1::ErrorGroup {
             places: group.places.iter().cloned().collect(),
+            sites: if group.sites.len() > 1 { group.sites.clone() } else { Vec::new() },
             ..group.summary.clone()
         };
         v1::ErrorList { groups: groups.into_iter().map(summary).collect(), dropped: self.totals.dropped }
@@ -206,6 +217,23 @@ impl Group {
             let place = place(&record.node, &record.ward);
             self.places.insert(if place.is_empty() { record.machine.clone() } else { place });
         }
+    }
+
+    fn note_site(&mut self, record: &v1::Error, at: Option<prost_types::Timestamp>, is_repeat: bool) {
+        let Some(site) = record.hops.last().and_then(|hop| hop.sites.first()) else { return };
+        let what = prefix(&record.what, MAX_SITE_TEXT_BYTES);
+        // The same text from another line is the same error in another build.
+        let is_same = |known: &v1::ErrorSite| known.site.as_ref() == Some(site) || known.last_what == what;
+        let before = self.sites.iter().position(is_same).map_or(0, |index| self.sites.remove(index).count);
+        let latest = v1::ErrorSite {
+            site: Some(site.clone()),
+            count: before.saturating_add(u64::from(!is_repeat)).max(1),
+            last_at: at,
+            last_id: record.id.clone(),
+            last_what: what.to_owned(),
+        };
+        self.sites.insert(0, latest);
+        self.sites.truncate(MAX_SITES_PER_GROUP);
     }
 }
 
@@ -232,6 +260,28 @@ mod tests {
         let list = store.list();
         assert_eq!((list.groups.len(), list.groups[0].count), (1, 10_000));
         assert_eq!(store.ids.len(), MAX_IDS_PER_GROUP);
+    }
+
+    /// The lines and counts that a group lists after these errors.
+    fn sites(errors: &[(u32, &str)]) -> Vec<(u32, u64)> {
+        let from_line = |(id, (line, what)): (usize, &(u32, &str))| {
+            let sites = vec![v1::Site { file: "src/a.rs".into(), line: *line }];
+            let hops = vec![v1::Hop { sites, ..Default::default() }];
+            v1::Error { hops, what: what.to_string(), ..record(&id.to_string(), "g") }
+        };
+        let list = ErrorStore::recall(errors.iter().enumerate().map(from_line).collect()).list();
+        list.groups[0].sites.iter().map(|it| (it.site.as_ref().unwrap().line, it.count)).collect()
+    }
+
+    #[test]
+    fn a_group_lists_its_lines_if_it_has_different_errors() {
+        assert_eq!(sites(&[(7, "no ledger"), (9, "item 1"), (9, "item 2")]), [(9, 2), (7, 1)]);
+        assert_eq!(sites(&[(9, "item 1"), (9, "item 2")]), []);
+        assert_eq!(sites(&[(7, "no ledger"), (8, "no ledger")]), [], "the line has moved");
+
+        let texts = Vec::from_iter((0..100).map(|line| line.to_string()));
+        let many = Vec::from_iter((0..).zip(texts.iter().map(String::as_str)));
+        assert_eq!(sites(&many).len(), MAX_SITES_PER_GROUP);
     }
 
     #[test]

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value as Json, json};
+use wardkeep_console::operator::error_text::source_line;
 use wardkeep_proto::{protocol, v1};
 use wardkeep_report::{
     format::{fraction_ms, millis, rfc3339, site, some},
@@ -320,6 +321,15 @@ pub(crate) fn event(event: &v1::Event) -> Json {
 
 /// Errors with the same cause: the fields of `wardkeep.v1.ErrorGroup`.
 pub(crate) fn error_group(group: &v1::ErrorGroup) -> Json {
+    let site = |it: &v1::ErrorSite| {
+        json!({
+            "site": source_line(it),
+            "count": it.count,
+            "last_at": rfc3339(it.last_at),
+            "last_id": it.last_id,
+            "last_what": it.last_what,
+        })
+    };
     json!({
         "group_hash": group.group_hash,
         "kind": format!("{}/{}", group.domain, group.kind),
@@ -330,6 +340,7 @@ pub(crate) fn error_group(group: &v1::ErrorGroup) -> Json {
         "last_id": group.last_id,
         "last_what": group.last_what,
         "places": group.places,
+        "sites": Vec::from_iter(group.sites.iter().map(site)),
     })
 }
 

@@ -1,6 +1,6 @@
 //! `wardkeep error`: the list of failures, and the details of one.
 
-use wardkeep_proto::v1::{Cause, Error, ErrorGroup, ErrorList, Hop, Site};
+use wardkeep_proto::v1::{Cause, Error, ErrorGroup, ErrorList, ErrorSite, Hop, Site};
 
 use crate::cli_support::*;
 
@@ -46,6 +46,26 @@ async fn cluster() -> Cluster {
     };
     let errors = ErrorList { groups: vec![group], dropped: 0 };
     Cluster::start(Script { fleet: fleet(), errors, error: Some(failure()), ..Default::default() }).await
+}
+
+#[tokio::test]
+async fn the_different_errors_of_a_group_are_listed_below_it() {
+    let site = |line, what: &str| ErrorSite {
+        site: Some(Site { file: "src/shop.rs".into(), line }),
+        count: 1,
+        last_what: what.into(),
+        ..Default::default()
+    };
+    let sites = vec![site(7, "no ledger"), site(9, "no stock")];
+    let errors = ErrorList { groups: vec![ErrorGroup { count: 2, sites, ..Default::default() }], dropped: 0 };
+    let cluster = Cluster::start(Script { fleet: fleet(), errors, ..Default::default() }).await;
+
+    let table = cluster.run(&["error", "ls"]).await.stdout;
+    for text in ["2 different errors:", "src/shop.rs:7: no ledger", "src/shop.rs:9: no stock"] {
+        assert!(table.contains(text), "{table}");
+    }
+    let document = cluster.run(&["error", "ls", "-o", "json"]).await.json();
+    assert_eq!(document["groups"][0]["sites"][1]["site"], "src/shop.rs:9");
 }
 
 #[tokio::test]

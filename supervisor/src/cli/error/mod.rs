@@ -89,8 +89,9 @@ fn table(groups: &[ErrorGroup], out: &Out, now: DateTime<Utc>) -> Table {
     let wide = out.format == Format::Wide;
     let heading = ["COUNT", "LAST", "KIND", "WHERE", "LAST ID", "WHAT"];
     let mut table = Table::new(heading).optional(&["KIND", "WHERE", "LAST"]);
+    let time = |at| if wide { rfc3339(at).unwrap_or_default() } else { age(at, now) };
+    let id = |id: &str| if wide { id.to_owned() } else { short_id(id) };
     for group in groups {
-        let last = if wide { rfc3339(group.last_at).unwrap_or_default() } else { age(group.last_at, now) };
         let kind = if wide { format!("{}/{}", group.domain, group.kind) } else { group.kind.clone() };
         let kind = if group.malformed { Cell::toned(&kind, Tone::Bad) } else { Cell::from(kind) };
         let place = match group.places.as_slice() {
@@ -99,9 +100,22 @@ fn table(groups: &[ErrorGroup], out: &Out, now: DateTime<Utc>) -> Table {
             [first, rest @ ..] if !wide => format!("{first} +{}", rest.len()),
             all => all.join(" "),
         };
-        let id = if wide { group.last_id.clone() } else { short_id(&group.last_id) };
-        let count = group.count.to_string();
-        table.row([count.into(), last.into(), kind, place.into(), id.into(), (&group.last_what).into()]);
+        let (count, last) = (group.count.to_string(), time(group.last_at));
+        let what = error_text::group_title(group);
+        table.row([count.into(), last.into(), kind, place.into(), id(&group.last_id).into(), what.into()]);
+
+        for site in &group.sites {
+            let what = format!("{}: {}", error_text::source_line(site), site.last_what);
+            let row = [
+                format!("- {}", site.count),
+                time(site.last_at),
+                String::new(),
+                String::new(),
+                id(&site.last_id),
+                what,
+            ];
+            table.row(row.map(Cell::from));
+        }
     }
     table
 }
