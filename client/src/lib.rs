@@ -89,7 +89,10 @@ mod stats;
 pub mod testing;
 mod well_formed;
 
-pub use wardkeep_proto::endpoint::{endpoint, node_endpoint};
+pub use wardkeep_proto::{
+    endpoint::{endpoint, node_endpoint},
+    v1::NotHedged,
+};
 
 #[doc(hidden)]
 pub use crate::connection::http_server::{HttpServer, NotReady};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use wardkeep_proto::error::Code;
+use wardkeep_proto::{error::Code, v1::NotHedged};
 
 use crate::Attempt;
 
@@ -20,6 +20,8 @@ pub struct CallSummary<'a> {
     /// Every attempt. Each counts as one `grpc.client.attempt.started`, and its time is a
     /// `grpc.client.attempt.duration`. All but the first are `grpc.client.call.hedges` (gRFC A96).
     pub attempts: &'a [Attempt],
+    /// Why the call got no hedge. `None` if it was at several members at once.
+    pub not_hedged: Option<NotHedged>,
 }
 
 /// Sees every call of a channel. It runs on the caller's task, so it must be quick and must not block.

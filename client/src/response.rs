@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use wardkeep_proto::error::Code;
+use wardkeep_proto::{error::Code, v1::NotHedged};
 
 use crate::{AttemptPhase, Cost};
 
@@ -21,6 +21,9 @@ pub struct Winner {
     pub elapsed: Duration,
     /// Why the call was sent only once. `None` if it could have gone to several members.
     pub sent_once: Option<SentOnce>,
+    /// Why the call got no hedge. `None` if it was at several members at once. For calls that fail, see
+    /// [`CallSummary`](crate::CallSummary).
+    pub not_hedged: Option<NotHedged>,
 }
 
 /// Why a call was sent to one member only.

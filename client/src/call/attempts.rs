@@ -21,7 +21,12 @@ use tokio::{
 };
 use tonic::body::Body;
 use wardkeep_proto::{
-    Error, error::Code, headers::LOST, protocol::http::message::HttpReply, requests, v1::AttemptReason,
+    Error,
+    error::Code,
+    headers::LOST,
+    protocol::http::message::HttpReply,
+    requests,
+    v1::{AttemptReason, NotHedged},
 };
 
 use self::racing::News;
@@ -44,6 +49,7 @@ struct Started {
     end: Option<End>,
     /// It is a hedge that its node has not taken.
     found_no_room: bool,
+    reason: AttemptReason,
 }
 
 /// The end of an attempt, as far as its call is concerned.
@@ -164,6 +170,19 @@ impl RunningAttempts {
         self.call.rules.repeatable && self.call.rules.targets > 1 && self.targets.has_equals()
     }
 
+    /// `None` if the call has been at several members at once.
+    pub(crate) fn why_not_hedged(&self) -> Option<NotHedged> {
+        let is_hedge = |it: &Started| {
+            !it.found_no_room && matches!(it.reason, AttemptReason::Hedge | AttemptReason::Parallel)
+        };
+        let reason = match &self.race {
+            Some(_) if self.begun.iter().any(is_hedge) => return None,
+            Some(race) => race.why_not_hedged(),
+            None => self.call.rules.why_never_hedged(1, self.has_equals()).unwrap_or(NotHedged::NotLate),
+        };
+        (reason != NotHedged::Unspecified).then_some(reason)
+    }
+
     /// The first attempt has been answered, and the call needs no race.
     fn deliver_first(&mut self, mut outcome: AttemptOutcome) -> Option<Response<Body>> {
         let now = Instant::now();
@@ -192,18 +211,18 @@ impl RunningAttempts {
         let attempt =
             RunningAttempt::new(self.call.clone(), link, number, is_alone, room_needed, keeps_allowance, now);
         let running: BoxFuture<_> = Box::pin(attempt.clone().run());
-        self.begun.push(Started { attempt, running: Some(running), end: None, found_no_room: false });
+        let reason = if number == 1 {
+            AttemptReason::First
+        } else if is_alone || is_after_failure {
+            AttemptReason::Retry
+        } else if self.call.rules.delay.is_some() {
+            AttemptReason::Hedge
+        } else {
+            AttemptReason::Parallel
+        };
+        self.begun.push(Started { attempt, running: Some(running), end: None, found_no_room: false, reason });
 
         if self.record.is_some() {
-            let reason = if number == 1 {
-                AttemptReason::First
-            } else if is_alone || is_after_failure {
-                AttemptReason::Retry
-            } else if self.call.rules.delay.is_some() {
-                AttemptReason::Hedge
-            } else {
-                AttemptReason::Parallel
-            };
             self.noted.push(requests::Attempt { number, reason, ..Default::default() });
         }
     }
@@ -219,6 +238,8 @@ impl RunningAttempts {
 
     fn deliver(&mut self, number: u32, now: Instant) -> Option<Response<Body>> {
         let (call, attempts) = (&self.call, self.begun.len() as u32);
+        // An HTTP reply has no `Winner`.
+        let not_hedged = if call.template.http.is_none() { self.why_not_hedged() } else { None };
         let begun = &mut self.begun[number as usize - 1];
         let end = begun.end.as_mut()?;
         let mut reply = match end.outcome.take()? {
@@ -248,6 +269,7 @@ impl RunningAttempts {
                 attempts,
                 elapsed: now - call.started,
                 sent_once: rules::sent_once(&call.method.plan, &call.rules).filter(|_| attempts == 1),
+                not_hedged,
             });
         }
         match self.noted.get_mut(number as usize - 1) {

@@ -199,7 +199,14 @@ fn conclude(
             Err(error) => Kind::code(error),
         };
         let (attempts, elapsed) = (running.summaries(), call.started.elapsed());
-        observer.called(&CallSummary { method: &method.path, code, elapsed, attempts: &attempts });
+        let not_hedged = running.why_not_hedged();
+        observer.called(&CallSummary {
+            method: &method.path,
+            code,
+            elapsed,
+            attempts: &attempts,
+            not_hedged,
+        });
     }
     result
 }

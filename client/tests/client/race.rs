@@ -433,7 +433,8 @@ async fn methods_that_may_not_be_repeated_are_sent_once() {
     let asked = || a.asked() + b.asked();
     let members = vec![a.member("a"), b.member("b")];
     let known = all(members.clone());
-    within(operator(&known).restart_ward(WardRequest::default())).await.unwrap();
+    let reply = within(operator(&known).restart_ward(WardRequest::default())).await.unwrap();
+    assert_eq!(reply.winner().unwrap().not_hedged, Some(wardkeep_client::NotHedged::NotSafe));
     assert_eq!(asked(), 1);
     let unknown = Replicated::builder().members(members).policy(ReplicationPolicy::All(2)).build().unwrap();
     get_fleet(&unknown).await.unwrap();

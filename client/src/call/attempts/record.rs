@@ -9,7 +9,7 @@ use wardkeep_proto::{
     headers::{CALL_ID, RUNS, WOULD_LIMIT, find_header, remove_header},
     protocol::http::message::HttpReply,
     requests::{Attempt, Run},
-    v1::{AttemptEnding, AttemptReason, NotHedged},
+    v1::AttemptEnding,
 };
 
 use super::{RunningAttempts, Started};
@@ -82,13 +82,6 @@ impl RunningAttempts {
         }
         attempts.retain(|noted| !self.begun[noted.number as usize - 1].found_no_room);
 
-        let is_hedged =
-            attempts.iter().any(|it| matches!(it.reason, AttemptReason::Hedge | AttemptReason::Parallel));
-        let not_hedged = match &self.race {
-            Some(_) if is_hedged => NotHedged::Unspecified,
-            Some(race) => race.why_not_hedged(),
-            None => call.rules.why_never_hedged(1, self.has_equals()).unwrap_or(NotHedged::NotLate),
-        };
         let request_id = call.context.request_id;
         let of_caller = || find_header(&call.template.parts.headers, &CALL_ID)?.to_str().ok()?.parse().ok();
         let id = call.id.or_else(of_caller).unwrap_or(request_id);
@@ -97,7 +90,7 @@ impl RunningAttempts {
             request_id,
             started: call.started,
             attempts,
-            not_hedged,
+            not_hedged: self.why_not_hedged().unwrap_or_default(),
             would_have: self.race.as_ref().map(|race| race.would_have).unwrap_or_default(),
         }
     }

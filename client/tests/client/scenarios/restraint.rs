@@ -54,6 +54,11 @@ async fn at_medium_load_the_second_copy_is_a_hedge_and_when_saturated_there_is_n
         };
         let winner = first_late.winner().unwrap();
         assert_eq!((winner.attempts == 2, winner.sent_once), (hedged, once), "at a load of {load}");
+        assert_eq!(
+            winner.not_hedged,
+            (!hedged).then_some(wardkeep_client::NotHedged::Busy),
+            "at a load of {load}"
+        );
     }
 }
 
