@@ -17,6 +17,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     let primes = protox::compile(["primes.proto"], ["polyglot"])?;
     fs::write(out.join("polyglot.bin"), primes.encode_to_vec())?;
     tonic_prost_build::configure().build_client(false).compile_fds(primes)?;
+    println!("cargo:rerun-if-changed=existing-service/orders.proto");
+    let orders = protox::compile(["orders.proto"], ["existing-service"])?;
+    fs::write(out.join("orders.bin"), orders.encode_to_vec())?;
+    tonic_prost_build::configure().build_transport(false).compile_fds(orders)?;
     // Only the tests use this one.
     let official = protox::compile(["official.proto"], ["proto"])?;
     tonic_prost_build::configure().build_transport(false).compile_fds(official)?;

@@ -3,6 +3,7 @@
 
 mod drop_in;
 mod errors_lead_home;
+mod existing_service;
 mod fatal_request;
 mod first_service;
 mod jobs;
