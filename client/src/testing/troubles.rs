@@ -118,7 +118,7 @@ fn the_adaptive_delay_is_near_the_best_setting_in_every_trouble() {
     let hedged = |delay, max_attempts| ReplicationPolicy::Hedged { delay, max_attempts };
     let unlimited = HedgingLimits::default().hedge_budget(3.0, 1_000).step_down(false);
     let all = [Calm, Hiccups(0.02), Hiccups(0.1), Pauses, OneIsSlow, OneFails, OneFreezes, Unlike(0.8)];
-    for trouble in all.into_iter().take(wardkeep_kit::scaled(2, all.len())) {
+    for trouble in all {
         let ours = play(trouble, ADAPTIVE);
         let others = [
             play(trouble, SINGLE),

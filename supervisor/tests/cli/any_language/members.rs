@@ -39,19 +39,9 @@ async fn plain_servers_get_hedging_and_failover_and_have_metrics() {
     with_lab(async |lab| {
         let (a, b) = (lab.server(&[]).await, lab.server(&[]).await);
         let by_name = b.replace("127.0.0.1", "dns:///localhost");
-        let (mut process, proxy) = proxy(&[
-            "--member",
-            &a,
-            "--member",
-            &by_name,
-            "--workers",
-            "4",
-            "--config",
-            &with_fixed_delay(&lab.site),
-            "--http-listen",
-            "127.0.0.1:0",
-        ])
-        .await;
+        let (mut process, proxy) =
+            proxy(&["--member", &a, "--member", &by_name, "--workers", "4", "--http-listen", "127.0.0.1:0"])
+                .await;
         let metrics = process.err.word_after("serving metrics on ").await;
         loop {
             let line = process.err.next().await;

@@ -70,13 +70,6 @@ async fn proxy(args: &[&str]) -> (Process, Client) {
     (proxy, Client::to(format!("http://{address}")))
 }
 
-/// Writes the file of a proxy that always hedges a call that hangs, and returns its path. With the adaptive delay, a stall of
-/// this machine can use up the budget.
-fn with_fixed_delay(site: &Site) -> String {
-    site.write("delay.toml", "delay = '200ms'");
-    site.path("delay.toml")
-}
-
 impl Lab {
     async fn start() -> Option<Self> {
         let (python, site) = (wardkeep_kit::python().await?.into_string().unwrap(), Site::empty());

@@ -26,8 +26,7 @@ async fn idempotent_calls_are_hedged_and_the_losers_handler_is_cancelled() {
         for node in ["a", "b"] {
             lab.node(node, WORKER, "serve = { workers = 4 }").await;
         }
-        let (mut process, proxy) =
-            lab.proxy(&["--config", &with_fixed_delay(&lab.site), "--http-listen", "127.0.0.1:0"]).await;
+        let (mut process, proxy) = lab.proxy(&["--http-listen", "127.0.0.1:0"]).await;
         let metrics = process.err.word_after("serving metrics on ").await;
         process.err.says("test.Work: idempotent methods: Do").await;
         let won = proxy.send("Do", Request::new(format!("race {}", lab.site.path("race")))).await.unwrap();

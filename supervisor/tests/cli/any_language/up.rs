@@ -88,7 +88,7 @@ impl Folder {
 }
 
 impl Client {
-    /// The first attempt waits until it is cancelled, so only a hedge can answer. See [`with_fixed_delay`].
+    /// The first attempt waits until it is cancelled, so only a hedge can answer.
     ///
     /// A proxy learns of copies a moment after `up` has called them ready. A call that begins before that gets no hedge.
     async fn hedges(&self, method: &'static str, file: &str) {
@@ -111,7 +111,6 @@ async fn a_server_without_reflection_is_hedged_and_healed_by_one_command_and_con
             "--copies 3 --safe */Do -- {} -B worker.py 127.0.0.1:{{port}} no-reflection",
             folder.python
         );
-        folder.write("[proxy]\ndelay = '200ms'");
         let (mut up, client) = folder.up(&args).await;
         assert!(up.out.next().await.contains("sent only once: all methods but */Do"), "{:?}", up.out.seen);
         client.hedges("Do", &folder.site.path("race")).await;
@@ -180,8 +179,7 @@ async fn what_a_ward_declares_reaches_proxies_clients_and_jobs_and_can_change_wh
         );
         up.err.says(r#"the pattern "Nothing*" matches none of its methods"#).await;
         assert!(folder.ok("ward show work").await.contains("Nothing* (matches no method)"));
-        let (mut process, through_proxy) =
-            proxy(&["--directory", &folder.site.uri(), "--config", &with_fixed_delay(&folder.site)]).await;
+        let (mut process, through_proxy) = proxy(&["--directory", &folder.site.uri()]).await;
         process.err.says("test.Work: idempotent methods: Do").await;
 
         folder.write(&ward("test.Work/On*"));

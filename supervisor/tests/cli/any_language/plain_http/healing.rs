@@ -21,7 +21,6 @@ pub(super) async fn under_load<T>(web: &Web, work: impl Future<Output = T>) -> T
 async fn safe_requests_are_hedged_and_repeated_and_others_are_sent_once() {
     with_folder(async |folder| {
         let flags = "--protocol http --copies 2 --workers 8 --once /login/* --affinity cookie:session";
-        folder.write("[proxy]\ndelay = '200ms'");
         let (_up, web) = folder.up_web(&format!("{flags} -- {} -B web.py", folder.python), 2).await;
         assert_eq!(web.hedged("GET /race?race").await, "won");
         until(|| folder.site.lines("race") == ["cancelled"]).await;
