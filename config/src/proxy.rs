@@ -303,7 +303,7 @@ impl ProxyFile {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema, ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum PolicyArg {
-    /// One node. Another one is tried only if the first cannot be reached.
+    /// One node at a time, without hedges. A call that is lost or refused can go to another one.
     Single,
     /// Several nodes at once. The first good reply wins.
     All,

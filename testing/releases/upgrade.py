@@ -157,7 +157,7 @@ def old_node(old: Path, new: Path) -> str:
         wait_for("n1/plain to be restarted on request", lambda: len(cluster.starts("n1")) == 3)
         cluster.install(new)
         cluster.upgrade_node("n1")
-        return "healed, operated and upgraded in place"
+        return "healed, operated and upgraded by a restart"
 
 
 def three_supervisors(old: Path, new: Path) -> str:

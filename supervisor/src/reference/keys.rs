@@ -50,7 +50,7 @@ const FILES: [(FileKind, &str, &str, &[&str]); 3] = [
     (
         FileKind::Proxy,
         "A proxy's file",
-        "For [`wardkeep proxy --config FILE`](../guides/proxy.md). To apply a change, restart the proxy.",
+        "For [`wardkeep proxy --config FILE`](../guides/proxy.md). To apply a change, restart the proxy, or send it SIGUSR2.",
         &[],
     ),
 ];

@@ -39,7 +39,7 @@ struct Suite {
     /// List all faults
     #[arg(long)]
     list: bool,
-    /// Inject only the short selection that CI runs
+    /// Inject only the short selection that `.ci/run faults` runs
     #[arg(long, conflicts_with = "names")]
     short: bool,
     /// Only faults of clusters of this kind [default: both]

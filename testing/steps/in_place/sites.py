@@ -148,7 +148,10 @@ class Site(contextlib.ExitStack):
             return is_small and len(self.own_processes()) == 2 * len(self.daemons)
 
         until(has_settled, lambda: f"still running: {self.processes()}", 60)
-        folders = [pathlib.Path(f"/proc/{pid}") for pid in self.own_processes()]
+        return self.usage_of(self.own_processes())
+
+    def usage_of(self, pids):
+        folders = [pathlib.Path(f"/proc/{pid}") for pid in pids]
         sizes = [int(re.search(r"RssAnon:\s*(\d+)", (it / "status").read_text())[1]) for it in folders]
         return sum(len(os.listdir(it / "fd")) for it in folders), sum(sizes) / 1024
 

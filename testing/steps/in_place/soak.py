@@ -1,7 +1,9 @@
 #!/usr/bin/env python3
-"""Runs `up` under generated ordinary traffic, with a fault, a deploy or an upgrade every few minutes.
+"""Runs `up` under generated ordinary traffic, with a fault, a deploy or a change of its file every few minutes.
 
-python3 testing/steps/in_place/soak.py WARDKEEP [--minutes 120] [--every 150]
+It is one process throughout, so that a slow leak shows. `--upgrades` adds upgrades in place.
+
+python3 testing/steps/in_place/soak.py WARDKEEP [--minutes 120] [--every 150] [--upgrades]
 """
 
 import argparse
@@ -67,6 +69,9 @@ class Soaked(Up):
         self.link_release(next(self.releases))
         self.run("deploy web -y")
 
+    def usage(self):
+        return super().usage() if args.upgrades else self.usage_of([self.daemons[0].pid])
+
     def change_proxy(self):
         text = self.read("wardkeep.toml")
         key = "trusted_proxies = ['10.0.0.0/8']\n"
@@ -76,7 +81,6 @@ class Soaked(Up):
 
 # Each with the ward that it harms.
 EVENTS = [
-    ("upgrade", None),
     ("kill_web", "web"),
     ("deploy", None),
     ("freeze_db", "db"),
@@ -120,7 +124,10 @@ parser = argparse.ArgumentParser()
 parser.add_argument("wardkeep")
 parser.add_argument("--minutes", type=int, default=120)
 parser.add_argument("--every", type=int, default=150, help="seconds between two events")
+parser.add_argument("--upgrades", action="store_true")
 args = parser.parse_args()
+if args.upgrades:
+    EVENTS.insert(0, ("upgrade", None))
 with Soaked(args.wardkeep) as started:
     found, measured = soak(started, args.minutes * 60 // args.every, args.every)
     first = statistics.median(measured[: len(EVENTS)])

@@ -54,7 +54,7 @@ pub struct Fault {
     /// What must hold. In addition, no answer may ever be wrong, no call may be lost, and nothing healthy may
     /// be restarted.
     pub promised: &'static str,
-    /// Whether it belongs to the short selection that CI runs.
+    /// Whether it belongs to the short selection that `.ci/run faults` runs.
     pub short: bool,
     /// The kind of cluster that it needs.
     pub cluster_kind: ClusterKind,
