@@ -1,6 +1,6 @@
 //! Deterministic simulation of whole clusters (turmoil): the real supervisor, nodes, wards and client run
 //! over a simulated network and clock, with faults that are generated from a seed. docs/explanation/testing.md says what
-//! is simulated, and how to repeat a seed.
+//! is simulated, and testing/README.md how to repeat a seed.
 //!
 //! Each simulated world runs in its own process, so that no state is left from another one.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs, clippy::disallowed_methods)]

@@ -2,7 +2,7 @@
 //!
 //! The fault suite runs a real [`cluster`] of processes or [`containers`] under a steady [`load`] of
 //! replicated calls with known answers. It injects one fault after another and reports what happened.
-//! `docs/explanation/faults.md` has the results. [`trees`] breaks one of several services that call each other. The TCP fault [`proxy`] can also be used alone, in tests.
+//! `docs/benchmarks/faults.md` has the results. [`trees`] breaks one of several services that call each other. The TCP fault [`proxy`] can also be used alone, in tests.
 #![forbid(unsafe_code)]
 
 pub mod answer;

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Deploys bad and good releases of an HTTP service under load, and prints the table in docs/explanation/end-to-end.md.
+"""Deploys bad and good releases of an HTTP service under load, for the figures in docs/benchmarks/end-to-end.md.
 
 python3 testing/steps/http/releases.py WARDKEEP [FLAW...]
 """

@@ -155,7 +155,7 @@ mod tests {
         assert_eq!(counted(node_states("b", 1), node), (1, 0));
     }
 
-    const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/explanation/faults.md");
+    const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/benchmarks/faults.md");
     const REPORT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/report.json");
 
     /// Replaces the line of a fault on the page.
@@ -187,16 +187,13 @@ mod tests {
         let faults = super::super::all();
         for fault in &faults {
             let start = format!("| {} | {} |", fault.name, fault.promised);
-            assert!(
-                page.contains(&start),
-                "docs/explanation/faults.md has no line that begins with: {start}"
-            );
+            assert!(page.contains(&start), "docs/benchmarks/faults.md has no line that begins with: {start}");
         }
         let held = page.lines().filter(|line| line.ends_with("| ok |")).count();
         assert_eq!(
             held,
             faults.len(),
-            "docs/explanation/faults.md has a fault that is gone, or one that did not hold"
+            "docs/benchmarks/faults.md has a fault that is gone, or one that did not hold"
         );
     }
 }
