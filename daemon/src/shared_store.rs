@@ -1,5 +1,9 @@
 //! A supervisor that shares its store with others. It stands by until it has the lease, leads until the lease ends, and
 //! stands by again.
+//!
+//! `daemon/src/election/` gets the lease, and each lease starts a new term (`daemon/src/term.rs`).
+//! `daemon/src/database/postgres/transactions.rs` lets a term write only while the lease has its epoch. While this
+//! supervisor stands by, `daemon/src/api/relay.rs` passes calls on to the leader.
 
 use std::{convert::Infallible, future::pending, path::Path, sync::Arc, time::Duration};
 

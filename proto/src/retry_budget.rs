@@ -11,6 +11,8 @@
 //!
 //! A repeat that fails costs 1, and one that succeeds earns 1. A call that succeeds earns 0.02. So repeats go on while most of
 //! them succeed, probes are at most 2 % of the calls, and there are none while every call fails.
+//!
+//! Clients use this for their members, and nodes for their copies (`node/src/serving/retries.rs`).
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! The proxy as the entrance of `wardkeep up`. It may be public, so its callers get none of the rights of its process.
+//!
+//! Attempts reach the node of this process without a connection, as the values in `proto/src/attempt.rs` (decision 14).
+//! `node/src/request/access.rs` decides what these callers may call.
 
 use std::sync::Arc;
 

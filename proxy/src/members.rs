@@ -1,4 +1,6 @@
 //! The members that the user names, and how to connect to them.
+//!
+//! From here on, `client/src/roster/` keeps them up to date.
 
 use std::net::{IpAddr, SocketAddr};
 

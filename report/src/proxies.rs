@@ -1,4 +1,6 @@
 //! What proxies say about their callers, and about the nodes that they call.
+//!
+//! `proxy/src/requests/losses.rs` decides whether callers keep losing requests.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -1,6 +1,9 @@
 //! The wards that have `release_with`. They get the release after its trial, one at a time, and leave it last in an undo.
 //!
 //! Each name has its own list of releases, because its files and its nodes are its own. The numbers follow those of the service.
+//!
+//! `node/src/control/deploy/follower.rs` is the node's part. `report/src/links.rs` finds the wards that share a
+//! service's link, and run another release.
 
 use std::collections::BTreeSet;
 

@@ -2,6 +2,10 @@
 //!
 //! A release is rejected when its deploy has ended, and not when it begins to go back. Otherwise the first node with the
 //! old release would get the calls of all others.
+//!
+//! A node knows its own releases by their files (`node/src/process/releases.rs`), and `server/src/deploys/releases.rs`
+//! matches those to a number (decision 12). `report/src/releases.rs` says which wards get no calls because of theirs,
+//! and `node/src/serving/copies.rs` does the same among copies.
 
 use chrono::{DateTime, Utc};
 use wardkeep_proto::{

@@ -1,6 +1,6 @@
 //! Jobs: calls that are stored first, and made when a node is ready. Any unary method can be one.
 //!
-//! * [`store`]: what a storage engine has to do. [`sql`] does it for SQLite and PostgreSQL.
+//! * [`store`]: the types that are stored. [`sql`] stores them in SQLite and PostgreSQL.
 //! * [`book`]: what happens to jobs. [`retry`] decides what follows a failure, and [`rate`]
 //!   how many may begin.
 //! * [`deliver`]: sends jobs to nodes. [`schedules`] adds them at fixed times.

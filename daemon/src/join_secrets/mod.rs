@@ -2,6 +2,9 @@
 //!
 //! The leader compares each Secret with the authority, again and again. So it also replaces a token that was revoked,
 //! or that a rotation has ended.
+//!
+//! With that token, a pod replaces an earlier one of its name (`tls/src/authority/state.rs`).
+//! `daemon/src/fleet/ephemeral.rs` forgets a pod that is gone (decision 17).
 
 mod kubernetes;
 

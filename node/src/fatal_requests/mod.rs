@@ -8,6 +8,8 @@
 //!
 //! Requests are compared by a keyed hash. Nobody can tell from it what is in them. Without a supervisor there is no
 //! key, and nothing is noted.
+//!
+//! `daemon/src/fleet/fatal_requests.rs` is the supervisor's part.
 
 pub(crate) mod call_file;
 mod successes;

@@ -1,6 +1,9 @@
 //! What the machine has left for the programs of this node (decision 24).
 //!
 //! [`memory`] and [`cpu`] read the figures of the kernel and of each [`cgroup`], and [`shortages`] puts them into words.
+//!
+//! `node/src/serving/size.rs` knows what a copy takes, and `node/src/serving/pool/room.rs` decides whether it fits.
+//! `node/src/serving/plan.rs` says what to do if it does not, and `report/src/shortages.rs` tells the operator.
 
 mod cgroup;
 mod cpu;

@@ -5,6 +5,10 @@
 //! `observe` follows one call.
 //!
 //! Nothing but a handle exists for a ward until it makes its first call.
+//!
+//! These counts lead to the cause of an alarm (decision 13): `report/src/graph.rs` makes edges of them, and
+//! `report/src/causes.rs` follows those. `proxy/src/way_out.rs` serves the calls of programs, and a Rust ward's client
+//! reports through `proto/src/outgoing.rs`.
 
 mod canary;
 mod copy;

@@ -1,6 +1,10 @@
 //! What a node needs of a container engine, for a ward whose copies are the containers of a compose service.
 //!
 //! The node has no client of an engine. The program that runs it provides the [`Engine`].
+//!
+//! That engine is in `containers/src/` (decision 16). `config/src/containers.rs` makes wards of its labels, and
+//! `proxy/src/labelled.rs` opens their ports. `node/src/serving/pool/kind.rs` is the pool's one seam between processes
+//! and containers.
 
 use std::{
     collections::BTreeSet,

@@ -5,6 +5,9 @@
 //!
 //! * Code that waits is woken, and polled with a waker that notes the stack of whoever keeps it.
 //! * Code that does not return from its poll blocks a thread, which is asked for its stack with a signal.
+//!
+//! The order to stop says that the ward has stalled (`StopOrder` in `node/src/ward/incarnation.rs`). What is found here
+//! becomes the error with which the ward ends, and `wardkeep explain` shows it.
 
 mod stacks;
 

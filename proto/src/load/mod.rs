@@ -1,4 +1,8 @@
 //! What clients and nodes can tell from calls about the load of a server. All but [`check`] is pure: callers pass the time.
+//!
+//! Hedges, waits and refusals rest on this (decision 18). `client/src/call/race/hedge.rs` looks for a free worker, and
+//! `node/src/request/admission.rs` refuses a hedge without one. `node/src/overload/` has the queue, and
+//! `proxy/src/queues.rs` puts the same queue in front of members.
 
 pub mod check;
 mod occupancy;

@@ -2,6 +2,9 @@
 //!
 //! The [`Home`] of a session is in a cookie of ours. If the session is named by a header or by the program's own cookie, it is in
 //! a table instead. The channel and the node do the routing.
+//!
+//! The home travels as `proto/src/affinity.rs` says. `client/src/balance/affinity.rs` puts its member first, and
+//! `client/src/call/race/failure.rs` keeps the request there. `node/src/serving/copies/choice.rs` picks its copy.
 
 use std::sync::Arc;
 

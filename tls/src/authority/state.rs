@@ -1,4 +1,8 @@
 //! The rules of an authority: who may join, when a certificate is renewed, and how the root is replaced.
+//!
+//! `daemon/src/api/certificates.rs` serves these rules, and `tls/src/credentials.rs` is the side of a machine. At a
+//! server, `server/src/handshake.rs` finds out who calls. `server/src/access.rs` has the rights of each role, and
+//! `node/src/request/access.rs` adds the rules of wards.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},

@@ -1,6 +1,9 @@
 //! With `--observe`, a call runs at one member only. The race notes the hedge or the retry that it would have sent.
 //!
 //! A call that no member has begun still moves on: that is balancing.
+//!
+//! Each rule runs up to its last step. The same holds in `node/src/overload/admission.rs` and
+//! `node/src/serving/pool/observed.rs`.
 
 use super::{Decision, Outcome, Race};
 

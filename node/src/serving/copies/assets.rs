@@ -1,4 +1,7 @@
 //! Version skew: a page of one release names an asset that the copies of the other lack.
+//!
+//! So the other release is asked, which `node/src/serving/pool/spares.rs` keeps running. `proxy/src/http/assets.rs`
+//! asks other nodes.
 
 use std::{
     sync::{Arc, Weak},

@@ -1,4 +1,8 @@
 //! `up --join`: the project of this machine becomes part of the fleet of another one, and stays that.
+//!
+//! This file gets its certificate (decision 23). `supervisor/src/serve/up/supervisor.rs` can make it a standby, and
+//! `config/src/placement.rs` says which wards it runs. Serving needs no supervisor: `proxy/src/stored_directory.rs` and
+//! `node/src/kept.rs` keep what it needs on disk, and `client/src/roster/listing.rs` asks the nodes themselves.
 
 use std::{fs, path::Path, time::Duration};
 

@@ -1,6 +1,10 @@
 //! Upgrades a daemon in place, at SIGUSR2 or at the order of its supervisor (decision 22).
 //!
 //! [`successor`] checks and starts the next process, and [`parent`] is what the first one does afterwards.
+//!
+//! This file has the steps in order. `server/src/upgrade/` has what belongs to the whole process.
+//! `node/src/control/upgrade.rs` says what is in the way, `node/src/handover.rs` is the format in which programs are
+//! handed over, and `proxy/src/handover.rs` takes over the callers.
 
 pub(super) mod parent;
 mod successor;
