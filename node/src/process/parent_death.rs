@@ -1,5 +1,5 @@
 //! A program must end even if its node and its guard are both killed. Only code between fork and exec can see to that, which
-//! needs `unsafe`.
+//! needs `unsafe`. The parent-death signal would not do, because a program outlives its parent in an upgrade.
 #![allow(unsafe_code)]
 
 use std::{

@@ -1,4 +1,5 @@
 //! Waits for a process that need not be a child of this one. Linux shows its exit status while it is a zombie.
+//! That is why the first process reaps late.
 
 use std::{fs, io, os::unix::process::ExitStatusExt as _, process::ExitStatus, time::Duration};
 

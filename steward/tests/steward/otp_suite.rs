@@ -2,6 +2,19 @@
 //! here, and a child to a ward or a nested group. Where we differ by design (docs/decisions/0006), the case
 //! says how.
 //!
+//! Smaller differences, which that decision leaves out:
+//! * Stopping a ward that fails at every start lets the wards start that wait for it. OTP leaves them down, too.
+//! * Two failures at once in a `rest_for_one` group extend one restart. OTP completes the first and then begins
+//!   the second, so it starts some children twice. The number of counted restarts, the wards that run in the end
+//!   and the groups that give up are the same.
+//! * A temporary ward keeps its spec, because that belongs to its node. An operator can start it again. If a node
+//!   drops a ward, it reports that (`WardLeft`).
+//! * A ward that joins a `rest_for_one` group waits for those before it, if they are being restarted. OTP starts
+//!   it at once, and restarts it with them.
+//! * A ward that joined a group later stays in it when the whole group restarts. OTP forgets what `start_child` added.
+//! * A group inside another has the position of its first ward in the start order. If it gives up, it ends with
+//!   `shutdown`, as in OTP: a permanent group is restarted, any other only when the outer group restarts.
+//!
 //! Cases that do not apply here:
 //! * `sup_start_ignore_init`, `sup_start_error_return`, `sup_start_fail`: a group has no code of its own that
 //!   could fail or decline. `sup_start_ignore_temporary_child*`, `sup_start_ignore_permanent_child_*`,
