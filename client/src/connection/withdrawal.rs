@@ -23,6 +23,7 @@ use crate::{
 };
 
 /// Time between two messages while many attempts are withdrawn, so that more of them share a message.
+/// Thousands of messages a second would cost more than they save.
 const BATCH_PAUSE: Duration = Duration::from_millis(2);
 /// After a message with at least this many attempts, the next one waits for [`BATCH_PAUSE`]. After a smaller
 /// one, the next goes out as soon as the answer is there, so an attempt is withdrawn within two round trips.
