@@ -6,7 +6,7 @@ spec:
   securityContext: {runAsNonRoot: true, runAsUser: 65532}
   initContainers:
     - name: proxy
-      image: wardkeep:0.1.2
+      image: wardkeep:0.1.3
       restartPolicy: Always
       # It listens on 127.0.0.1:7600. With --insecure, all users of the pod may call there.
       args: [proxy, --insecure, --token-file, /join/token]

@@ -28,7 +28,7 @@ spec:
       securityContext: {runAsNonRoot: true, runAsUser: 65532}
       initContainers:
         - name: wardkeep
-          image: wardkeep:0.1.2
+          image: wardkeep:0.1.3
           args: [copy-to, /wardkeep.d]
           volumeMounts: [{name: wardkeep, mountPath: /wardkeep.d}]
       containers:

@@ -6,7 +6,7 @@ spec:
   securityContext: {runAsNonRoot: true, runAsUser: 65532}
   initContainers:
     - name: join
-      image: wardkeep:0.1.2
+      image: wardkeep:0.1.3
       args: [join, --token-file, /join/token]
       volumeMounts: [{name: wardkeep, mountPath: /data}, {name: join, mountPath: /join}]
   containers:
