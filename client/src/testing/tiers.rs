@@ -102,7 +102,7 @@ fn recovery_within(stack: &Stack, way: Way, seed: u64, limit: Duration) -> Optio
 
 #[test]
 fn whatever_recovers_without_retries_and_hedges_recovers_with_the_defaults() {
-    let seeds = std::env::var("WARDKEEP_SEEDS").map_or(3, |seeds| seeds.parse().unwrap());
+    let seeds = std::env::var("WARDKEEP_SEEDS").map_or(10, |seeds| seeds.parse().unwrap());
     let mut compared = 0;
     for seed in 0..seeds {
         let stack = any_stack(seed);
@@ -133,13 +133,13 @@ fn five_calm_tiers_add_little_load() {
 }
 
 #[test]
-fn a_slow_database_is_over_at_most_three_seconds_later_than_with_calls_that_are_sent_once() {
+fn a_slow_database_is_over_at_most_two_seconds_later_than_with_calls_that_are_sent_once() {
     for load in [0.6, 0.75, 0.9] {
         let stack = shop(load, Trigger::Slow(10), SECOND * 2);
         let ways = [Way::SentOnce, Way::Proxies, Way::RustClients];
         let [plain, ours @ ..] = ways.map(|way| recovery_within(&stack, way, 1, SECOND * 30));
         println!("at {load}: {ours:.1?}, sent once {plain:.1?}");
-        let limit = plain.unwrap() + SECOND * 3;
+        let limit = plain.unwrap() + SECOND * 2;
         assert!(ours.iter().all(|ours| ours.is_some_and(|ours| ours <= limit)), "at {load}");
     }
 }

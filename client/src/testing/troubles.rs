@@ -120,24 +120,22 @@ fn the_adaptive_delay_is_near_the_best_setting_in_every_trouble() {
     let all = [Calm, Hiccups(0.02), Hiccups(0.1), Pauses, OneIsSlow, OneFails, OneFreezes, Unlike(0.8)];
     for trouble in all {
         let ours = play(trouble, ADAPTIVE);
-        let others = [
-            play(trouble, SINGLE),
-            play(trouble, hedged(HedgeDelay::Percentile(95.0), 2)),
-            // The 95th percentile of calm servers.
-            play_with(trouble, hedged(HedgeDelay::Fixed(MS * 7), 3), unlimited, 7),
-        ];
+        let others = [play(trouble, SINGLE), play(trouble, hedged(HedgeDelay::Percentile(95.0), 2))];
         let without_losses = others.iter().filter(|other| other.failed == 0);
         let best = without_losses.min_by(|a, b| a.tail[1].total_cmp(&b.tail[1])).unwrap();
-        // A fixed delay without a budget sends twice as many hedges, which would cost too much where requests differ.
-        assert!(ours.is_within(1.25, best), "{trouble:?}");
+        assert!(ours.is_within(1.1, best), "{trouble:?}");
+
+        // The 95th percentile of calm servers, without a budget. It loses calls on busy servers.
+        let tuned = play_with(trouble, hedged(HedgeDelay::Fixed(MS * 7), 3), unlimited, 7);
+        assert!(ours.is_within(1.2, &tuned), "{trouble:?}");
         assert!(trouble != Calm || ours.attempts <= 1.1);
     }
 }
 
 #[test]
 fn all_is_near_single_at_busy_servers_that_do_not_report_their_load() {
-    for (trouble, times) in [(Trouble::Unlike(0.5), 1.1), (Trouble::Crowd(0.6), 1.15)] {
-        assert!(play(trouble, ALL).is_within(times, &play(trouble, SINGLE)), "{trouble:?}");
+    for trouble in [Trouble::Unlike(0.5), Trouble::Crowd(0.6)] {
+        assert!(play(trouble, ALL).is_within(1.1, &play(trouble, SINGLE)), "{trouble:?}");
     }
 
     // At this load, the tails of two runs differ by a fifth by chance.

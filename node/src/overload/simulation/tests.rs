@@ -26,10 +26,15 @@ fn services() -> [(&'static str, Service); 6] {
 
 /// Callers give up after a second. If the ward worked on calls that nobody waits for any more, few would be answered.
 #[test]
-fn three_seconds_after_an_overload_has_begun_a_service_answers_nearly_as_much_as_it_can() {
+fn two_seconds_after_callers_begin_to_give_up_a_service_answers_nearly_as_much_as_it_can() {
+    const SEEDS: u64 = 9;
     for (name, service) in services() {
-        for (load, has_deadlines) in [(2.0, true), (10.0, true), (10.0, false)] {
-            let share = share_answered(Simulation { has_deadlines, ..adaptive(&service, 1) }, load, 3.0);
+        for (load, has_deadlines) in [(1.4, true), (2.0, true), (5.0, true), (10.0, true), (10.0, false)] {
+            // Until the queue holds a second of work, it is a burst.
+            let after = 1.0 / (load - 1.0) + 2.0;
+            let simulation = |seed| Simulation { has_deadlines, ..adaptive(&service, seed) };
+            let shares = (0..SEEDS).map(|seed| share_answered(simulation(seed), load, after));
+            let share = shares.sum::<f64>() / SEEDS as f64;
             assert!(
                 share > 0.9,
                 "{name} at {load} times its capacity, deadlines {has_deadlines}: {share:.2}"
@@ -40,7 +45,7 @@ fn three_seconds_after_an_overload_has_begun_a_service_answers_nearly_as_much_as
 
 /// A caller in a higher tier needs the rest of its deadline.
 #[test]
-fn under_a_lasting_overload_calls_are_answered_within_half_of_their_deadline() {
+fn under_a_lasting_overload_calls_are_answered_within_a_third_of_their_deadline() {
     for (name, service) in services() {
         for load in [2.0, 10.0] {
             let mut simulation =
@@ -48,7 +53,7 @@ fn under_a_lasting_overload_calls_are_answered_within_half_of_their_deadline() {
             simulation.run(1.0, service.capacity() * 0.5);
             simulation.run(10.0, service.capacity() * load);
             let (_, p99) = simulation.answered(5.0, 9.0, 0.99);
-            assert!(p99 < 0.5, "{name} at {load} times its capacity: {p99:.2}");
+            assert!(p99 < 0.33, "{name} at {load} times its capacity: {p99:.2}");
         }
     }
 }
@@ -152,7 +157,8 @@ fn a_flood_is_refused_although_it_follows_callers_that_wait() {
     simulation.has_deadlines = true;
     simulation.schedule(0.0, Event::Arrives);
     simulation.run(12.0, service.capacity() * 2.0);
-    assert!(simulation.answered(9.0, 11.0, 1.0).0 > service.capacity() * 0.9);
+    let (rate, p99) = simulation.answered(9.0, 11.0, 0.99);
+    assert!(rate > service.capacity() * 0.9 && p99 < 0.33, "{rate} calls a second take {p99} s");
     assert!(!simulation.refused.is_empty());
 }
 
@@ -369,7 +375,7 @@ fn a_greedy_tenant_takes_nothing_from_modest_ones() {
 /// Whatever the service, the load and the failure: once the cause has gone, all is as before.
 #[test]
 fn after_any_overload_the_ward_is_back_to_normal_within_seconds() {
-    for seed in 0..wardkeep_kit::scaled(40, 1_000) {
+    for seed in 0..wardkeep_kit::scaled(250, 1_000) {
         let mut rng = Rng::with_seed(seed);
         let threads = rng.usize(1..=4);
         let time = |rng: &mut Rng, most: f64| {
