@@ -38,16 +38,25 @@ async fn times_printed(has_log: bool) -> Option<usize> {
         if has_log {
             tracing_subscriber::fmt().with_writer(std::io::stderr).init();
         }
-        with(hosting(trouble(&Insides::default())), async |node| {
+        let node = wardkeep_node::Node::builder("n").ward(trouble(&Insides::default()));
+        with(LocalNode::start(node), async |node| {
+            node.all_running().await;
             node.client().await.start_ward(make("panic")).await.unwrap_err();
         })
         .await;
         return None;
     }
 
+    // Otherwise the test harness has a hook of its own.
+    let [exact, name, _] = only_this_test();
     let mut program = tokio::process::Command::new(std::env::current_exe().unwrap());
-    let ran =
-        program.args(only_this_test()).env(PROGRAM, "1").env("RUST_BACKTRACE", "0").output().await.unwrap();
+    let ran = program
+        .args([&exact, &name, "--nocapture"])
+        .env(PROGRAM, "1")
+        .env("RUST_BACKTRACE", "0")
+        .output()
+        .await
+        .unwrap();
     assert_passed(&ran);
     Some(String::from_utf8_lossy(&ran.stderr).matches("asked to").count())
 }
