@@ -12,6 +12,8 @@
 //! `pipeline` finds copied source code, in stages on different nodes.
 //! * [`copies`] has the stages, and serves them. The program itself shows how to connect them.
 //!
+//! `existing-service` is an ordinary tonic service that has adopted wardkeep. It needs nothing of this library.
+//!
 //! `trouble` is a node for tests and demonstrations.
 //! * [`trouble`] is its service. It fails in the way that you ask for.
 //!
@@ -74,3 +76,8 @@ pub struct ReplicationPage;
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/guides/security.md")]
 pub struct SecurityPage;
+
+/// Makes `cargo test --doc` run the example in the README.
+#[cfg(doctest)]
+#[doc = include_str!("../../README.md")]
+pub struct Readme;

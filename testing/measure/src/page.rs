@@ -27,7 +27,8 @@ const HOW_TO_READ: &str = "
   their headings say so.
 * The clock has steps of about 0.01 µs and takes 0.02 µs itself. Below 0.1 µs, a figure only says that something is very fast.
 * The [glossary](reference/glossary.md) explains terms such as ward, hedging and step-down.
-* `cargo measure` generates these pages from `bench/results/*.json`, so edits here are lost.
+* [End to end](benchmarks/end-to-end.md) and [Faults](benchmarks/faults.md) have the figures of other scripts.
+* `cargo measure` generates the rest from `bench/results/*.json`, so edits here are lost.
 ";
 
 /// Titles that have changed, each with its old anchor, so that links to it keep working.

@@ -26,6 +26,22 @@ pub(crate) enum Best {
 
 const PROXIES: &[(&str, &str)] = &[("HAProxy", "HAProxy"), ("nginx", "nginx"), ("Envoy", "Envoy")];
 
+const fn overload(what: &'static str, table: &'static str) -> Headline {
+    Headline {
+        what,
+        unit: "%",
+        table,
+        column: 5,
+        ours: "wardkeep: a ward without settings",
+        peers: &[
+            ("tower: ConcurrencyLimit with a good number, LoadShed", "tower's ConcurrencyLimit"),
+            ("tower-resilience-adaptive (Vegas), LoadShed", "tower-resilience-adaptive"),
+            ("tower-acc (Vegas), LoadShed", "tower-acc"),
+        ],
+        best: Best::Highest,
+    }
+}
+
 const HEADLINES: &[Headline] = &[
     Headline {
         what: "A crashed task runs again, p50",
@@ -100,19 +116,13 @@ const HEADLINES: &[Headline] = &[
         peers: &[("tonic, as in its guide", "tonic")],
         best: Best::Lowest,
     },
-    Headline {
-        what: "Share of its capacity that a server answers at ten times the load",
-        unit: "%",
-        table: "Overload: calls that compute",
-        column: 5,
-        ours: "wardkeep: a ward without settings",
-        peers: &[
-            ("tower: ConcurrencyLimit with a good number, LoadShed", "tower's ConcurrencyLimit"),
-            ("tower-resilience-adaptive (Vegas), LoadShed", "tower-resilience-adaptive"),
-            ("tower-acc (Vegas), LoadShed", "tower-acc"),
-        ],
-        best: Best::Highest,
-    },
+    overload(
+        "Share of its capacity that a server answers at ten times the load: calls that compute",
+        "Overload: calls that compute",
+    ),
+    overload("The same for calls that mostly wait", "Overload: calls that mostly wait"),
+    overload("The same for calls that need a lock", "Overload: calls that need a lock"),
+    overload("The same for calls that need a database", "Overload: calls that need a database"),
     Headline {
         what: "CPU of the proxy for a call, 64 in flight",
         unit: "µs",

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks deploys under load, and prints the tables of docs/explanation/deploys.md. Exits with 1 if a promise is broken."""
+"""Checks deploys under load, and prints the tables behind docs/explanation/deploys.md. Exits with 1 if a promise fails."""
 
 import argparse
 import sys

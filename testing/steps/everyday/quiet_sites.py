@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Deploys good and broken releases of quiet sites, and prints the tables in docs/explanation/deploys.md.
+"""Deploys good and broken releases of quiet sites, and prints the tables behind docs/explanation/deploys.md.
 
 python3 testing/steps/everyday/quiet_sites.py WARDKEEP [good] [broken] [browser] [--rates 0,0.5,10] [--jobs N]
 """
