@@ -49,6 +49,7 @@ mod request;
 mod restart_hook;
 mod results;
 mod serving;
+mod signals;
 mod stall;
 mod state_dir;
 #[cfg(any(test, feature = "testing"))]
@@ -86,10 +87,11 @@ pub use crate::{
     config::NodeConfig,
     control::NodeSnapshot,
     error::NodeError,
-    node::{Node, NodeHandle, shutdown_signal, signalled},
+    node::{Node, NodeHandle},
     overload::{Priority, Rate, TenantLimits, Tenants},
     process::{Describe, Listen, Program, ProgramOutput, Protocol, Recycle, Serve, StartError},
     request::Audience,
+    signals::{shutdown_signal, signalled},
     ward::{OnPanic, OrderError, ProcessWard, ServiceWard, TaskWard, Ward, WardContext, WorkUnit},
 };
 

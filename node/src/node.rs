@@ -1,11 +1,10 @@
 //! A running node: its start, its handle and its end.
 
-use std::{future::poll_fn, net::SocketAddr, sync::Arc, task::Poll, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt as _, future::BoxFuture};
 use tokio::{
     net::TcpListener,
-    signal::unix::{SignalKind, signal},
     sync::{mpsc, oneshot, watch},
 };
 use wardkeep_proto::{Error, attempt::LocalNode, v1};
@@ -228,24 +227,4 @@ fn spawn_control_thread(setup: Box<Setup>) -> Result<oneshot::Receiver<Result<()
     };
     std::thread::Builder::new().name("wardkeep-loop".to_owned()).spawn(run).map_err(cannot)?;
     Ok(result)
-}
-
-/// Completes when the process receives SIGTERM, SIGINT (Ctrl-C) or SIGHUP. Pass it to [`Node::run_until`].
-pub async fn shutdown_signal() {
-    signalled([SignalKind::terminate(), SignalKind::interrupt(), SignalKind::hangup()]).await;
-}
-
-/// Completes when the process receives one of these signals. From the first poll on, the signals no longer
-/// have their default effect, such as ending the process.
-pub async fn signalled(kinds: impl IntoIterator<Item = SignalKind>) {
-    let catch = |kind| {
-        let caught = signal(kind);
-        caught.inspect_err(|error| tracing::warn!(?kind, %error, "cannot install a signal handler")).ok()
-    };
-    let mut caught: Vec<_> = kinds.into_iter().filter_map(catch).collect();
-    poll_fn(|context| {
-        let came = caught.iter_mut().any(|signal| signal.poll_recv(context).is_ready());
-        if came { Poll::Ready(()) } else { Poll::Pending }
-    })
-    .await;
 }

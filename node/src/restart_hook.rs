@@ -8,7 +8,7 @@ use tokio_util::task::AbortOnDropHandle;
 use wardkeep_proto::sync::Mutex;
 use wardkeep_server::panics::Contained;
 
-use crate::node::signalled;
+use crate::signals::signalled;
 
 /// The program's hook, if it has one. The lock only makes a node `Sync`.
 #[derive(Default)]

@@ -222,8 +222,7 @@ impl Group {
     fn note_site(&mut self, record: &v1::Error, at: Option<prost_types::Timestamp>, is_repeat: bool) {
         let Some(site) = record.hops.last().and_then(|hop| hop.sites.first()) else { return };
         let what = prefix(&record.what, MAX_SITE_TEXT_BYTES);
-        // The same text from another line is the same error in another build.
-        let is_same = |known: &v1::ErrorSite| known.site.as_ref() == Some(site) || known.last_what == what;
+        let is_same = |known: &v1::ErrorSite| known.site.as_ref() == Some(site);
         let before = self.sites.iter().position(is_same).map_or(0, |index| self.sites.remove(index).count);
         let latest = v1::ErrorSite {
             site: Some(site.clone()),
@@ -277,7 +276,7 @@ mod tests {
     fn a_group_lists_its_lines_if_it_has_different_errors() {
         assert_eq!(sites(&[(7, "no ledger"), (9, "item 1"), (9, "item 2")]), [(9, 2), (7, 1)]);
         assert_eq!(sites(&[(9, "item 1"), (9, "item 2")]), []);
-        assert_eq!(sites(&[(7, "no ledger"), (8, "no ledger")]), [], "the line has moved");
+        assert_eq!(sites(&[(7, "no ledger"), (8, "no ledger")]), [(8, 1), (7, 1)]);
 
         let texts = Vec::from_iter((0..100).map(|line| line.to_string()));
         let many = Vec::from_iter((0..).zip(texts.iter().map(String::as_str)));

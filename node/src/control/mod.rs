@@ -188,7 +188,7 @@ impl ControlLoop {
         self.setup.host.state.flush();
         // A shutdown that was requested in the meantime takes precedence over the restart.
         let Some(grace) = grace.filter(|_| !shutdown.is_cancelled()) else { return Ok(()) };
-        match self.setup.before_restart.run(&self.setup.host.home.runtime, grace).await {
+        match self.run_restart_hook(grace).await {
             HookEnd::Done => {}
             HookEnd::TimedOut => cut_off.push("before_restart".to_owned()),
             HookEnd::Signalled => return Ok(()),

@@ -1,6 +1,6 @@
 //! Shuts the node down, either for good or before a restart in place.
 
-use std::{iter::from_fn, time::Duration};
+use std::{iter::from_fn, pin::pin, time::Duration};
 
 use tokio::time::{Instant, sleep_until, timeout};
 use wardkeep_proto::v1::{self, node_message::Kind as Up, steward_message::Kind as Down};
@@ -9,6 +9,7 @@ use wardkeep_server::{systemd::Systemd, wire::EXTRA_STOP_TIME};
 use crate::control::{
     ControlLoop, GOODBYE_TIMEOUT, OWN_TASKS_TIMEOUT, SERVER_STOP_TIMEOUT, SessionEvent, session, sweep_timer,
 };
+use crate::restart_hook::HookEnd;
 
 /// How long a leaving node waits for the supervisor to take its last errors. That needs a new connection.
 const LAST_ERRORS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -95,6 +96,19 @@ impl ControlLoop {
             let _ = timeout(GOODBYE_TIMEOUT, closed).await;
         }
         cut_off
+    }
+
+    /// Runs the program's own shutdown, and feeds systemd's watchdog meanwhile.
+    pub(crate) async fn run_restart_hook(&mut self, limit: Duration) -> HookEnd {
+        let mut hook = pin!(self.setup.before_restart.run(&self.setup.host.home.runtime, limit));
+        let mut pulses = sweep_timer();
+        loop {
+            tokio::select! {
+                biased;
+                end = &mut hook => return end,
+                _ = pulses.tick() => self.setup.systemd.iter().for_each(Systemd::pulse),
+            }
+        }
     }
 
     /// Call it before the wards stop, so that the supervisor does not take their ends for failures. It then ends the session.

@@ -123,8 +123,8 @@ impl Call {
     /// Runs work that may outlive the caller. The work has to end with the incarnation.
     pub(super) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
         match &self.layered {
-            Some(layered) => layered.keep(Box::pin(work)),
-            None => drop(self.incarnation().home.runtime.spawn(work)),
+            Some(layered) if layered.is_within_layers() => layered.keep(Box::pin(work)),
+            _ => drop(self.incarnation().home.runtime.spawn(work)),
         }
     }
 

@@ -38,7 +38,7 @@ use wardkeep_server::well_formed::{refuse, unbegun};
 use crate::{
     attempts::{Arrival, AttemptRegistry, Ticket},
     error::NodeError,
-    request::{Call, Registration, early_headers},
+    request::{Call, Registration, early_headers, layers::LayeredCall},
     ward::{CachedReply, Found, Key, ReplyCache, SharedRun, Stage},
 };
 
@@ -245,17 +245,20 @@ impl RunningCall {
         let run = self.run.clone();
         let jobs = &first.incarnation().home.jobs;
         let _job = run.alone.is_some().then(|| jobs.get_or_init(Default::default).token());
-        let work = self.work(call, request);
+        let work = self.work(call, first.layered.as_deref(), request);
         tokio::select! {
             () = work => {}
             never = run.ends_alone() => match never {},
         }
     }
 
-    async fn work(&mut self, call: Arc<Call>, request: Request<Body>) {
+    async fn work(&mut self, call: Arc<Call>, layered: Option<&LayeredCall>, request: Request<Body>) {
         let reply = match call.admit(call.arrive(Instant::now())).await {
             Ok(permit) => {
                 self.run.stage.send_replace(Stage::Running);
+                if let Some(layered) = layered {
+                    layered.watched().await;
+                }
                 let token = call.incarnation().work().token();
                 let registration = Registration { _token: token, ticket: None };
                 call.handle(permit, registration, request).await

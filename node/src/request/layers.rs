@@ -15,7 +15,7 @@ use std::{
 
 use futures_util::{FutureExt as _, future::BoxFuture};
 use http::{Request, Response};
-use tokio::{runtime::Handle, sync::oneshot};
+use tokio::{runtime::Handle, sync::oneshot, task};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::{Status, body::Body};
 use tower::Service as _;
@@ -34,6 +34,10 @@ pub(crate) struct LayeredCall {
     begun: Mutex<Option<oneshot::Sender<Arc<Call>>>>,
     /// Cancelled when the caller has its reply, or has gone.
     done: CancellationToken,
+    /// Cancelled when the outer side watches the handler, or is done.
+    watched: CancellationToken,
+    /// The task of the layers' future.
+    task: OnceLock<task::Id>,
     /// Keeps the layers' future alive while the inner side has something to do.
     inner_side: TaskTracker,
     /// What runs apart from the reply.
@@ -50,9 +54,19 @@ impl LayeredCall {
         }
     }
 
+    /// A handler waits for this after [`begin`](Self::begin). If it blocked its thread at once, the outer side might never run.
+    pub(super) async fn watched(&self) {
+        self.watched.cancelled().await;
+    }
+
     /// Runs this within the layers' future, also after the caller has gone. A call has one such piece of work at most.
     pub(super) fn keep(&self, work: BoxFuture<'static, ()>) {
         *self.work.lock() = Some(work);
+    }
+
+    /// Whether the layers' future still runs the call.
+    pub(super) fn is_within_layers(&self) -> bool {
+        !self.inner_side.is_empty()
     }
 
     /// The span for the handler: that of a layer, unless that would take the handler out of its caller's trace.
@@ -91,10 +105,14 @@ pub(super) fn serve(
 ) -> BoxFuture<'static, Response<Body>> {
     let (reply, replied) = oneshot::channel();
     let (begun, has_begun) = oneshot::channel();
+    let done = CancellationToken::new();
+    let watched = done.child_token();
     let layered = Arc::new(LayeredCall {
         reply: Mutex::new(Some(reply)),
         begun: Mutex::new(Some(begun)),
-        done: CancellationToken::new(),
+        done,
+        watched: watched.clone(),
+        task: OnceLock::new(),
         inner_side: TaskTracker::new(),
         work: Mutex::default(),
         own_span: OnceLock::new(),
@@ -105,6 +123,7 @@ pub(super) fn serve(
 
     let through_layers = well_formed::serve(place, &**layers, request);
     Handle::current().spawn(async move {
+        let _ = layered.task.set(task::id());
         tokio::select! {
             biased;
             () = layered.done.cancelled().then(|()| layered.inner_side.wait()) => {}
@@ -123,6 +142,7 @@ pub(super) fn serve(
             Ok(call) = has_begun => call,
             reply = &mut replied => return reply,
         };
+        watched.cancel();
         let answer = isolated::unless_overdue(call.clone(), replied);
         if call.is_tied() { early_headers::respond(call, answer) } else { answer.await }
     })
@@ -131,12 +151,14 @@ pub(super) fn serve(
 /// The service behind the last layer.
 pub(super) async fn call_wards(
     mut wards: Router,
-    request: Request<Body>,
+    mut request: Request<Body>,
 ) -> Result<Response<Body>, Infallible> {
-    // A layer may have made a new request.
-    let Some(layered) = request.extensions().get::<Arc<LayeredCall>>().cloned() else {
+    // A layer may have made a new request, or have spawned the call so that it outlives its caller.
+    let layered = request.extensions_mut().remove::<Arc<LayeredCall>>();
+    let Some(layered) = layered.filter(|it| it.task.get().copied() == task::try_id()) else {
         return wards.call(request).await;
     };
+    request.extensions_mut().insert(layered.clone());
     let inner_side = layered.inner_side.token();
     let _leftover = SpawnLeftover(&layered);
 
@@ -158,8 +180,8 @@ pub(super) async fn call_wards(
     poll_fn(|cx| layered.poll_work(cx)).await;
     layered.done.cancel();
     drop(inner_side);
-    // Only a layer that has spawned this future polls it again.
-    tokio::task::yield_now().await;
+    // Only a layer that has moved this future to another task polls it again.
+    task::yield_now().await;
     Ok(cancelled())
 }
 

@@ -304,7 +304,10 @@ fn run(
         //    byte.
         if let Some(layered) = &call.layered {
             // It has a task of its own already.
-            layered.begin(&call);
+            if call.is_tied() || call.live.isolated {
+                layered.begin(&call);
+                layered.watched().await;
+            }
             call.handle(permit, registration, request).await
         } else if call.is_tied() {
             // The caller sent the request to several nodes, and needs to know as soon as one of them begins. The

@@ -569,7 +569,7 @@ impl Pool {
         };
         let member = self.members.remove(index);
         self.publish_ready();
-        if let Some(killed) = ended.killed.take() {
+        if let Some(killed) = ended.unclean_stop.take() {
             self.report_kill(&member.worker, killed);
         }
         let mut exit = v1::CopyExit { copy: number, ..Default::default() };
@@ -608,7 +608,7 @@ impl Pool {
     /// A copy has outlasted its grace. If the incarnation ends with it, that end says so.
     fn report_kill(&mut self, worker: &Worker, killed: wardkeep_proto::Error) {
         if let Some(end) = &mut self.end {
-            end.killed = Some(killed);
+            end.unclean_stop = Some(killed);
             return;
         }
         let text = format!("{worker}: {}", killed.what());

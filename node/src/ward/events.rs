@@ -107,7 +107,7 @@ impl WardTable {
         hosted.count_end(ended.error.as_ref());
         let error = ended
             .error
-            .or(ended.killed)
+            .or(ended.unclean_stop)
             .map(|e| e.at(&incarnation.home.node, &incarnation.ward, incarnation.number));
         if let Some(error) = &error {
             let more = hosted.more();

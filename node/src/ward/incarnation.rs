@@ -556,8 +556,8 @@ pub(crate) async fn stop_order(signal: &mut StopSignal) -> StopOrder {
 pub(crate) struct Ended {
     pub(crate) kind: v1::ExitKind,
     pub(crate) error: Option<Error>,
-    /// Set if a program has outlasted its grace. That is no failure, but it may have lost work.
-    pub(crate) killed: Option<Error>,
+    /// A program has outlasted its grace, or a task has returned an error at its stop. That is no crash, but it may have lost work.
+    pub(crate) unclean_stop: Option<Error>,
     /// The kernel has killed a program for lack of memory.
     pub(crate) is_out_of_memory: bool,
     pub(crate) traceparent: Option<Arc<str>>,
@@ -568,12 +568,19 @@ pub(crate) struct Ended {
 
 impl Ended {
     pub(crate) fn new(kind: v1::ExitKind) -> Self {
-        Self { kind, error: None, killed: None, is_out_of_memory: false, traceparent: None, leftover: None }
+        Self {
+            kind,
+            error: None,
+            unclean_stop: None,
+            is_out_of_memory: false,
+            traceparent: None,
+            leftover: None,
+        }
     }
 
     /// The stall is the cause, even if the stop has led to another error.
     pub(crate) fn after(self, stall: Option<Error>) -> Self {
-        self.error.iter().filter(|_| stall.is_some()).for_each(Error::log);
+        self.error.iter().chain(&self.unclean_stop).filter(|_| stall.is_some()).for_each(Error::log);
         Self { error: stall.or(self.error), ..self }
     }
 

@@ -306,7 +306,7 @@ impl Running<'_> {
                 let _ = timeout(OUTPUT_TIMEOUT, &mut output).await;
             }
             let killed = (!ended_well).then(|| NodeError::Killed { program: program.name() }.into());
-            return Ended { killed, ..Ended::new(v1::ExitKind::Stopped) };
+            return Ended { unclean_stop: killed, ..Ended::new(v1::ExitKind::Stopped) };
         }
         let Self { mut child, group, .. } = self;
         let leftover = async move {

@@ -127,7 +127,8 @@ async fn wait_for_end(mut running: Running, incarnation: Arc<Incarnation>, grace
         Ok(Some(Ok(Err(error)))) if error.code() == StatusCode::Cancelled => {
             Ended::new(v1::ExitKind::Stopped)
         }
-        Ok(Some(Ok(Err(error)) | Err(error))) => Ended::new(v1::ExitKind::Stopped).with_error(error),
+        Ok(Some(Ok(Err(error)))) => Ended { unclean_stop: Some(error), ..Ended::new(v1::ExitKind::Stopped) },
+        Ok(Some(Err(panic))) => Ended::new(v1::ExitKind::Stopped).with_error(panic),
         _ => Ended::new(v1::ExitKind::Stopped),
     }
 }

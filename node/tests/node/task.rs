@@ -316,5 +316,6 @@ async fn an_error_during_a_stop_is_reported_unless_it_only_says_that_the_task_wa
 
     let last = snapshots.borrow().clone();
     assert_eq!(find(&last, "flushes").status, "the last batch is lost");
+    assert_eq!(find(&last, "flushes").crashes, None);
     assert_eq!(find(&last, "obeys").status, "");
 }

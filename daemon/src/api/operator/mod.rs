@@ -356,7 +356,9 @@ impl Operator for Api {
         truncate::errors(&mut records);
         // A caller speaks only as itself.
         if let Some(caller) = access::caller().filter(|caller| caller.role() != Role::Supervisor) {
-            for record in &mut records.records {
+            let is_of_own_node =
+                |record: &v1::Error| caller.role() == Role::Node && record.node == caller.name();
+            for record in records.records.iter_mut().filter(|it| !is_of_own_node(it)) {
                 record.node = caller.to_string();
                 record.ward.clear();
             }

@@ -197,13 +197,44 @@ async fn layers_see_a_failure_and_end_when_the_caller_goes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn behind_layers_the_caller_of_a_handler_that_blocks_gets_an_answer() {
+    for setting in [deduped, |ward: ServiceWard| ward.stall_timeout(PATIENCE)] {
+        let (seen, insides): (Seen, Insides) = Default::default();
+        with(start(layered(&seen, setting(watched(&seen, &insides)))), async |node| {
+            node.all_running().await;
+            let headers =
+                [named(Uuid::now_v7(), 1).as_slice(), &[("grpc-timeout", "200m".to_owned())]].concat();
+            let end = Caller::to(node).await.end_of("park", &headers).await.unwrap();
+            assert_eq!((failure(&end).0, insides.returned.get()), (Code::DeadlineExceeded, 0));
+            insides.gate.open();
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn a_call_that_a_layer_has_spawned_outlives_its_caller() {
     let (seen, insides): (Seen, Insides) = Default::default();
-    with(start(layered(&seen, watched(&seen, &insides).stall_timeout(PATIENCE))), async |node| {
+    let ended = seen.ended.clone();
+    let shield = layer_fn(move |wards: Wards| {
+        let ended = ended.clone();
+        service_fn(move |request| {
+            let (call, ended) = (tokio::spawn(wards.clone().call(request)), OnDrop(ended.clone()));
+            async move {
+                let _ended = ended;
+                call.await.unwrap()
+            }
+        })
+    });
+    with(start(Node::builder("n").layer(shield).ward(trouble(&insides))), async |node| {
         node.all_running().await;
-        let end =
-            Caller::to(node).await.end_of("park", &[("grpc-timeout", "200m".to_owned())]).await.unwrap();
-        assert_eq!((failure(&end).0, insides.returned.get()), (Code::DeadlineExceeded, 0));
+        let mut client = node.client().await;
+        tokio::select! {
+            _ = client.start_ward(make("gate")) => unreachable!(),
+            () = insides.started.reaches(1) => {}
+        }
+        seen.ended.reaches(1).await;
         insides.gate.open();
+        insides.returned.reaches(1).await;
     })
     .await;
 }
