@@ -36,6 +36,7 @@ mod error;
 mod fatal_requests;
 mod handover;
 mod kept;
+mod last_words;
 mod losers;
 mod machine;
 mod node;
@@ -87,6 +88,7 @@ pub use crate::{
     config::NodeConfig,
     control::NodeSnapshot,
     error::NodeError,
+    last_words::last_words,
     node::{Node, NodeHandle},
     overload::{Priority, Rate, TenantLimits, Tenants},
     process::{Describe, Listen, Program, ProgramOutput, Protocol, Recycle, Serve, StartError},

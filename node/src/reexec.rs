@@ -16,14 +16,14 @@ use nix::{
     unistd::{AccessFlags, access},
 };
 use tokio::time::timeout;
-use wardkeep_proto::{Error, text::clean};
+use wardkeep_proto::Error;
 use wardkeep_server::{
     log_queue,
     process_state::{raise_file_limit, restore_file_limit},
     upgrade::{files, first_process},
 };
 
-use crate::error::NodeError;
+use crate::{error::NodeError, last_words};
 
 /// What is needed to restart the process in place. It is collected when the node is built, because the
 /// environment may have changed by the time of the restart.
@@ -140,9 +140,7 @@ impl Plan {
             return Ok(());
         }
         let said = String::from_utf8_lossy(&ended.stderr);
-        let line = said.lines().rfind(|line| !line.trim().is_empty());
-        Err(line
-            .map_or_else(|| format!("{name} ended with {}", ended.status), |line| clean(line).into_owned()))
+        Err(last_words(&said).unwrap_or_else(|| format!("{name} ended with {}", ended.status)))
     }
 
     /// A plan that always fails, for nodes that do not have a process of their own.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tokio::{runtime::Handle, signal::unix::SignalKind, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
-use wardkeep_proto::sync::Mutex;
+use wardkeep_proto::{Error, sync::Mutex};
 use wardkeep_server::panics::Contained;
 
 use crate::signals::signalled;
@@ -16,6 +16,7 @@ pub(crate) struct RestartHook(Mutex<Option<BoxFuture<'static, ()>>>);
 
 pub(crate) enum HookEnd {
     Done,
+    Panicked(Error),
     TimedOut,
     /// The process was told to end meanwhile.
     Signalled,
@@ -30,7 +31,7 @@ impl RestartHook {
         self.0.lock().is_some()
     }
 
-    /// Runs it on the program's runtime. A panic in it is logged.
+    /// Runs it on the program's runtime.
     pub(crate) async fn run(&self, runtime: &Handle, limit: Duration) -> HookEnd {
         let Some(hook) = self.0.lock().take() else { return HookEnd::Done };
         let run = async { AbortOnDropHandle::new(runtime.spawn(Contained::new(hook))).await };
@@ -38,12 +39,10 @@ impl RestartHook {
             biased;
             // Most hooks complete the future that `run_until` waits for, so only the signal itself can tell.
             () = signalled([SignalKind::terminate(), SignalKind::interrupt()]) => HookEnd::Signalled,
-            ended = run => {
-                if let Ok(Err(panic)) = ended {
-                    panic.log();
-                }
-                HookEnd::Done
-            }
+            ended = run => match ended {
+                Ok(Err(panic)) => HookEnd::Panicked(panic),
+                _ => HookEnd::Done,
+            },
             () = sleep(limit) => {
                 tracing::warn!("the program's `before_restart` has not finished within {limit:?}, so it is cut off");
                 HookEnd::TimedOut

@@ -190,6 +190,10 @@ impl ControlLoop {
         let Some(grace) = grace.filter(|_| !shutdown.is_cancelled()) else { return Ok(()) };
         match self.run_restart_hook(grace).await {
             HookEnd::Done => {}
+            HookEnd::Panicked(panic) => {
+                self.record_error(panic);
+                self.record_last_errors().await;
+            }
             HookEnd::TimedOut => cut_off.push("before_restart".to_owned()),
             HookEnd::Signalled => return Ok(()),
         }
@@ -243,7 +247,7 @@ impl ControlLoop {
                 if is_leaving() {
                     // The next session is that of the successor.
                     self.session.abort_all();
-                } else if is_news && !self.setup.shutdown.is_cancelled() {
+                } else if is_news && !self.has_left_session && !self.setup.shutdown.is_cancelled() {
                     tracing::warn!(node = %self.name(), "no session with the supervisor: {why}");
                 }
                 self.last_disconnect = why;

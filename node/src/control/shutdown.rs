@@ -86,7 +86,7 @@ impl ControlLoop {
         self.setup.ending.stop();
         let _ = timeout(SERVER_STOP_TIMEOUT, self.setup.server.join_next()).await;
         self.setup.host.home.fatal_requests.close();
-        let _ = timeout(LAST_ERRORS_TIMEOUT, self.record_last_errors()).await;
+        self.record_last_errors().await;
         if self.link.take().is_some() {
             // Our side of the session is closed now. The supervisor closes its side when it has read
             // everything.
@@ -120,7 +120,7 @@ impl ControlLoop {
 
     /// Sends the errors that the session has not taken, for example why a ward did not stop cleanly. They get no function
     /// names, because reading those would delay a restart.
-    async fn record_last_errors(&mut self) {
+    pub(crate) async fn record_last_errors(&mut self) {
         let Some(supervisor) = self.setup.supervisor.clone().filter(|_| self.has_left_session) else {
             return;
         };
@@ -129,7 +129,7 @@ impl ControlLoop {
         messages.extend(setup.symbolizer.abandon());
         messages.extend(from_fn(|| setup.error_buffer.take()));
         if !messages.is_empty() {
-            session::record_errors(&supervisor, messages).await;
+            let _ = timeout(LAST_ERRORS_TIMEOUT, session::record_errors(&supervisor, messages)).await;
         }
     }
 

@@ -6,6 +6,8 @@
 //!
 //! [`serve`] is outside of the layers, and [`call_wards`] inside. They share a [`LayeredCall`].
 
+mod loser_end;
+
 use std::{
     convert::Infallible,
     future::poll_fn,
@@ -26,6 +28,7 @@ use wardkeep_server::{
     well_formed::{self, Place},
 };
 
+use self::loser_end::LoserEnd;
 use super::{Call, Router, early_headers, isolated};
 
 /// An extension of a request that passes the layers.
@@ -42,6 +45,7 @@ pub(crate) struct LayeredCall {
     inner_side: TaskTracker,
     /// What runs apart from the reply.
     work: Mutex<Option<BoxFuture<'static, ()>>>,
+    loser_end: Arc<LoserEnd>,
     /// The node's own span, if the handler runs in that of a layer. It is exported when the call ends.
     own_span: OnceLock<Span>,
 }
@@ -115,6 +119,7 @@ pub(super) fn serve(
         task: OnceLock::new(),
         inner_side: TaskTracker::new(),
         work: Mutex::default(),
+        loser_end: Arc::default(),
         own_span: OnceLock::new(),
     });
     layered.inner_side.close();
@@ -127,7 +132,7 @@ pub(super) fn serve(
         tokio::select! {
             biased;
             () = layered.done.cancelled().then(|()| layered.inner_side.wait()) => {}
-            reply = through_layers => layered.answer(reply),
+            reply = through_layers => layered.answer(reply.map(|body| layered.loser_end.clone().outside(body))),
         }
     });
 
@@ -171,7 +176,7 @@ pub(super) async fn call_wards(
     });
     if let Some(Ok(reply)) = layered.done.run_until_cancelled(reply_and_work).await {
         if layered.work.lock().is_none() && !is_of_loser(&reply) {
-            return Ok(reply);
+            return Ok(reply.map(|body| layered.loser_end.clone().inside(body)));
         }
         layered.answer(reply);
     }

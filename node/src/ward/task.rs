@@ -17,6 +17,7 @@ use tokio::{task::JoinHandle, time::timeout};
 use wardkeep_proto::{Error, error::Code as StatusCode, outgoing, v1};
 use wardkeep_server::panics::Contained;
 
+use crate::error::NodeError;
 use crate::stall::{Code, Tracked};
 use crate::ward::{ABORT_TIMEOUT, Ended, Incarnation, StopOrder, WardContext, WardEvent};
 
@@ -128,6 +129,10 @@ async fn wait_for_end(mut running: Running, incarnation: Arc<Incarnation>, grace
             Ended::new(v1::ExitKind::Stopped)
         }
         Ok(Some(Ok(Err(error)))) => Ended { unclean_stop: Some(error), ..Ended::new(v1::ExitKind::Stopped) },
+        Err(_) if !incarnation.has_stalled.load(SeqCst) => {
+            let killed = NodeError::Killed { program: format!("the task {}", incarnation.ward) };
+            Ended { unclean_stop: Some(killed.into()), ..Ended::new(v1::ExitKind::Stopped) }
+        }
         Ok(Some(Err(panic))) => Ended::new(v1::ExitKind::Stopped).with_error(panic),
         _ => Ended::new(v1::ExitKind::Stopped),
     }

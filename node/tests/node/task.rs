@@ -309,7 +309,8 @@ async fn an_error_during_a_stop_is_reported_unless_it_only_says_that_the_task_wa
         context.cancelled().await;
         Ok(context.preempt_point()?)
     });
-    let node = within(node([flushes, obeys])).await;
+    let hangs = Ward::task("hangs", |_| std::future::pending()).grace(Duration::from_millis(10));
+    let node = within(node([flushes, obeys, hangs])).await;
     let snapshots = node.handle.snapshots();
     within(node.all_running()).await;
     within(node.stop()).await;
@@ -317,5 +318,6 @@ async fn an_error_during_a_stop_is_reported_unless_it_only_says_that_the_task_wa
     let last = snapshots.borrow().clone();
     assert_eq!(find(&last, "flushes").status, "the last batch is lost");
     assert_eq!(find(&last, "flushes").crashes, None);
+    assert!(find(&last, "hangs").status.contains("within its grace"));
     assert_eq!(find(&last, "obeys").status, "");
 }

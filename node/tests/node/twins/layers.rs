@@ -8,15 +8,21 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use http::{Request, Response};
+use http_body_util::BodyExt as _;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, body::Body, service::LayerExt as _};
-use tower::{Service as _, ServiceBuilder, layer::layer_fn, service_fn, util::BoxCloneSyncService};
+use tower::{
+    Service as _, ServiceBuilder,
+    layer::layer_fn,
+    service_fn,
+    util::{BoxCloneSyncService, MapResponseLayer},
+};
 use tracing::Instrument as _;
 use uuid::Uuid;
 use wardkeep_node::{Node, NodeBuilder, ServiceWard, Ward};
 use wardkeep_proto::v1;
 
-use super::{Caller, failure, named};
+use super::{Caller, WATCH, failure, named};
 use crate::support::*;
 
 tokio::task_local! {
@@ -237,4 +243,28 @@ async fn a_call_that_a_layer_has_spawned_outlives_its_caller() {
         insides.returned.reaches(1).await;
     })
     .await;
+}
+
+#[tokio::test]
+async fn layers_see_the_end_of_a_stream_unless_it_is_withdrawn() {
+    let ends = Counter::default();
+    let counted = ends.clone();
+    let count_ends = MapResponseLayer::new(move |reply: Response<Body>| {
+        let ends = counted.clone();
+        reply.map(|body| body.inspect_frame(move |frame| _ = frame.trailers_ref().map(|_| ends.add())))
+    });
+    with(start(Node::builder("n").layer(count_ends).ward(trouble(&Insides::default()))), async |node| {
+        node.all_running().await;
+        let caller = Caller::to(node).await;
+        let watch = |limit| v1::WatchEventsRequest { limit, ..Default::default() };
+        caller.call(WATCH, &watch(0), &named(Uuid::now_v7(), 1)).await.end().await;
+
+        let id = Uuid::now_v7();
+        let mut endless = caller.call(WATCH, &watch(3), &named(id, 1)).await;
+        endless.data().await.unwrap();
+        caller.withdraw(&[(id, 1)]).await;
+        assert_eq!(failure(&endless.end().await).1, "WITHDRAWN");
+    })
+    .await;
+    assert_eq!(ends.get(), 1);
 }
