@@ -272,7 +272,18 @@ impl<L: Listener> Supervisor<L> {
             let access =
                 web_port::Access { tls: tls.clone(), public_metrics: builder.public_metrics, error_buffer };
             let fleet = lasting.fleet.subscribe();
-            let measure = move || metrics::of_fleet(fleet.borrow().clone());
+            let (is_alone, stopping) = (epoch.is_some(), stop.clone());
+            let measure = move || {
+                let (mut fleet, stopping) = (fleet.clone(), stopping.clone());
+                async move {
+                    // With a store of its own it is never a standby, and leads a moment after it listens.
+                    if is_alone {
+                        stopping.run_until_cancelled(fleet.wait_for(Option::is_some)).await;
+                    }
+                    let fleet = fleet.borrow().clone();
+                    metrics::of_fleet(fleet).await
+                }
+            };
             serving.spawn(wardkeep_server::metrics::http::serve(
                 http,
                 "supervisor",
