@@ -20,8 +20,9 @@ tokio::task_local! {
 }
 
 type Traced = TraceLayer<GrpcMakeClassifier, fn(&Request<Body>) -> Span>;
+type TenantLayer<S> = LayerFn<fn(S) -> WithTenant<S>>;
 
-pub(crate) fn layers<S>() -> (Traced, LayerFn<fn(S) -> WithTenant<S>>) {
+pub(crate) fn layers<S>() -> (Traced, TenantLayer<S>) {
     (TraceLayer::new_for_grpc().make_span_with(span), layer_fn(WithTenant))
 }
 

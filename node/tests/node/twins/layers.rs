@@ -35,7 +35,7 @@ type Reply = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 #[derive(Clone, Default)]
 struct Seen {
     /// The span and the task-local value, at each poll of a handler.
-    contexts: Arc<Mutex<Vec<(Option<&'static str>, Option<&'static str>)>>>,
+    contexts: Arc<Mutex<Vec<[Option<&'static str>; 2]>>>,
     /// The `grpc-status` in the head of each reply that has passed the layer.
     replies: Arc<Mutex<Vec<Option<Code>>>>,
     /// The layer's futures that have ended in any way.
@@ -47,7 +47,7 @@ impl Seen {
         let contexts = self.contexts.lock().unwrap();
         assert!(contexts.len() >= 2, "{case}");
         assert!(
-            contexts.iter().all(|it| *it == (Some("of the layer"), Some("acme"))),
+            contexts.iter().all(|it| *it == [Some("of the layer"), Some("acme")]),
             "{case}: {contexts:?}"
         );
     }
@@ -80,7 +80,7 @@ fn watched(seen: &Seen, insides: &Insides) -> ServiceWard {
             let seen = seen.clone();
             std::future::poll_fn(move |cx| {
                 let span = tracing::Span::current().metadata().map(|it| it.name());
-                seen.contexts.lock().unwrap().push((span, TENANT.try_get().ok()));
+                seen.contexts.lock().unwrap().push([span, TENANT.try_get().ok()]);
                 reply.as_mut().poll(cx)
             })
         };
