@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
-"""Runs `up` under generated ordinary traffic, with a fault, a deploy or a change of its file every few minutes.
+"""Runs `up` under generated ordinary traffic, with a fault or a deploy every few minutes.
 
-It is one process throughout, so that a slow leak shows. `--upgrades` adds upgrades in place.
+It is one process throughout, so that a slow leak shows. `--upgrades` adds upgrades in place, and changes of
+`[proxy]`, which also start a new process.
 
 python3 testing/steps/in_place/soak.py WARDKEEP [--minutes 120] [--every 150] [--upgrades]
 """
@@ -70,7 +71,10 @@ class Soaked(Up):
         self.run("deploy web -y")
 
     def usage(self):
-        return super().usage() if args.upgrades else self.usage_of([self.daemons[0].pid])
+        if args.upgrades:
+            return super().usage()
+        assert self.own_processes() == [self.daemons[0].pid]
+        return self.usage_of(self.own_processes())
 
     def change_proxy(self):
         text = self.read("wardkeep.toml")
@@ -87,7 +91,6 @@ EVENTS = [
     ("kill_stock", "stock"),
     ("freeze_web", "web"),
     ("deploy", None),
-    ("change_proxy", None),
 ]
 
 
@@ -127,7 +130,7 @@ parser.add_argument("--every", type=int, default=150, help="seconds between two 
 parser.add_argument("--upgrades", action="store_true")
 args = parser.parse_args()
 if args.upgrades:
-    EVENTS.insert(0, ("upgrade", None))
+    EVENTS = [("upgrade", None), *EVENTS, ("change_proxy", None)]
 with Soaked(args.wardkeep) as started:
     found, measured = soak(started, args.minutes * 60 // args.every, args.every)
     first = statistics.median(measured[: len(EVENTS)])
