@@ -136,8 +136,8 @@ class History:
                 seen = now
                 since = time.monotonic()
             needed = QUIET_SECONDS if seen["up"] and differences(played.after, seen) else STEADY_SECONDS
-            if len(seen["web"]) > min(played.after["copies"]):
-                # One may be an old copy that finishes its streams.
+            if len(seen["web"]) > (min(played.after["copies"]) if seen["up"] else 0):
+                # One may be an old copy that finishes its streams, or one that has its grace after `up` was killed.
                 needed = max(needed, WARD_GRACE_SECONDS + STEADY_SECONDS)
             if time.monotonic() > since + needed:
                 break
