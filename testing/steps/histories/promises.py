@@ -19,6 +19,8 @@ HARM_SECONDS = 30
 AFTERMATH_SECONDS = 20
 # A copy takes calls so long after it has opened its port.
 READY_SECONDS = 3
+# On a busy machine, a new process can run for so long before a guard has taken it over.
+GUARD_SECONDS = 0.3
 # Ten times as long as a read usually takes.
 SLOW_SECONDS = 0.1
 # A request with such an error counts as answered.
@@ -180,6 +182,8 @@ class Promises:
                 continue
             kills = [(it.began, it.began + 3) for it in self.history.shop.outages if it.is_kill]
             when = " when `up` is killed" if overlaps(kills, process.ended, process.ended) else ""
+            if when and any(abs(began - process.started) < GUARD_SECONDS for began, _ in kills):
+                continue
             yield f"work of {process.role} is cut off{when}", process.ended, f"{note['name']} in {process.pid}"
 
     def jobs_are_kept(self):
