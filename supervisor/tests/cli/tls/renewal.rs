@@ -49,13 +49,13 @@ async fn no_call_fails_and_no_session_breaks_while_certificates_and_authority_ar
                 }
             }
             let last = web.details();
-            until(|| web.details() != last).await;
+            until(|| web.details() != last && calls.get() > 1_000).await;
         };
         tokio::select! {
             _ = load => {}
             () = replace => {}
         }
-        assert!(calls.get() > 1_000 && web.authority().key != first.1.key);
+        assert!(web.authority().key != first.1.key);
         let events = fleet.site.events().await;
         let count = |kind| events.iter().filter(|event| event.kind() == kind).count();
         assert_eq!(
