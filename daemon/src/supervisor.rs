@@ -272,9 +272,11 @@ impl<L: Listener> Supervisor<L> {
             let access =
                 web_port::Access { tls: tls.clone(), public_metrics: builder.public_metrics, error_buffer };
             let fleet = lasting.fleet.subscribe();
-            let (is_alone, stopping) = (epoch.is_some(), stop.clone());
+            let is_alone = epoch.is_some();
+            let stopping = stop.clone();
             let measure = move || {
-                let (mut fleet, stopping) = (fleet.clone(), stopping.clone());
+                let mut fleet = fleet.clone();
+                let stopping = stopping.clone();
                 async move {
                     // With a store of its own it is never a standby, and leads a moment after it listens.
                     if is_alone {

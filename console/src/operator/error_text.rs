@@ -222,7 +222,7 @@ pub fn group_title(group: &ErrorGroup) -> String {
 
 /// `file:line`.
 pub fn source_line(errors: &ErrorSite) -> String {
-    errors.site.as_ref().map(|site| format!("{}:{}", site.file, site.line)).unwrap_or_default()
+    errors.site.as_ref().map(site).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -186,8 +186,11 @@ impl ControlLoop {
         self.setup.systemd.iter().filter(|_| grace.is_none()).for_each(Systemd::stopping);
         let mut cut_off = self.leave(grace).await;
         self.setup.host.state.flush();
+        let Some(grace) = grace else { return Ok(()) };
         // A shutdown that was requested in the meantime takes precedence over the restart.
-        let Some(grace) = grace.filter(|_| !shutdown.is_cancelled()) else { return Ok(()) };
+        if shutdown.is_cancelled() {
+            return Ok(());
+        }
         match self.run_restart_hook(grace).await {
             HookEnd::Done => {}
             HookEnd::Panicked(panic) => {

@@ -121,9 +121,10 @@ impl ControlLoop {
     /// Sends the errors that the session has not taken, for example why a ward did not stop cleanly. They get no function
     /// names, because reading those would delay a restart.
     pub(crate) async fn record_last_errors(&mut self) {
-        let Some(supervisor) = self.setup.supervisor.clone().filter(|_| self.has_left_session) else {
+        if !self.has_left_session {
             return;
-        };
+        }
+        let Some(supervisor) = self.setup.supervisor.clone() else { return };
         let setup = &mut *self.setup;
         let mut messages = Vec::from_iter(from_fn(|| setup.tracebacks.take(&setup.host, Duration::MAX)));
         messages.extend(setup.symbolizer.abandon());

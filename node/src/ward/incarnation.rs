@@ -580,7 +580,9 @@ impl Ended {
 
     /// The stall is the cause, even if the stop has led to another error.
     pub(crate) fn after(self, stall: Option<Error>) -> Self {
-        self.error.iter().chain(&self.unclean_stop).filter(|_| stall.is_some()).for_each(Error::log);
+        if stall.is_some() {
+            self.error.iter().chain(&self.unclean_stop).for_each(Error::log);
+        }
         Self { error: stall.or(self.error), ..self }
     }
 

@@ -100,7 +100,8 @@ fn table(groups: &[ErrorGroup], out: &Out, now: DateTime<Utc>) -> Table {
             [first, rest @ ..] if !wide => format!("{first} +{}", rest.len()),
             all => all.join(" "),
         };
-        let (count, last) = (group.count.to_string(), time(group.last_at));
+        let count = group.count.to_string();
+        let last = time(group.last_at);
         let what = error_text::group_title(group);
         table.row([count.into(), last.into(), kind, place.into(), id(&group.last_id).into(), what.into()]);
 
