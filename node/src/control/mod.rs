@@ -366,7 +366,6 @@ impl ControlLoop {
             self.take_over();
             self.publish();
         }
-        self.setup.symbolizer.sweep();
         if self.welcomed && self.link.is_some() && !self.has_left_session {
             if let Some(records) = self.setup.symbolizer.next(&self.setup.error_buffer) {
                 self.setup.tracebacks.add(records, now);

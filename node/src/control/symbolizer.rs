@@ -1,13 +1,17 @@
-//! Adds function names to the stack traces of errors, on a thread that may block. The first time, reading the
+//! Adds function names to the stack traces of errors, on a thread of its own. The first time, reading the
 //! debug information of the binary takes tens of milliseconds, and neither wards nor heartbeats may wait for
 //! that.
 
 use std::{
+    io,
+    iter::from_fn,
     panic::{AssertUnwindSafe, catch_unwind},
+    sync::mpsc::{SyncSender, sync_channel},
+    thread,
     time::Duration,
 };
 
-use tokio::{task::JoinSet, time::Instant};
+use tokio::sync::oneshot::{self, error::TryRecvError};
 #[cfg(feature = "symbols")]
 use wardkeep_proto::error::symbols::Symbols;
 use wardkeep_proto::{error::is_of_this_build, v1};
@@ -29,15 +33,16 @@ impl Symbols {
 /// Debug information is dropped if it has not been used for this long, because it takes tens of megabytes.
 const SYMBOLS_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// A message, and where it goes once it has its names.
+type Task = (v1::ErrorRecords, oneshot::Sender<v1::ErrorRecords>);
+
 /// Takes error records out of the error buffer and adds function names, before they go to the supervisor.
 #[derive(Default)]
 pub(crate) struct Symbolizer {
-    /// Works on one message at a time. Others wait in the error buffer, which is bounded.
-    work: JoinSet<(v1::ErrorRecords, Option<Symbols>)>,
-    /// That message as it was.
-    unnamed: Option<v1::ErrorRecords>,
-    /// The debug information, and when it was last used.
-    symbols: Option<(Symbols, Instant)>,
+    /// To the thread, which starts with the first message and ends when this is dropped.
+    thread: Option<SyncSender<Task>>,
+    /// The message that is being worked on, as it was. Others wait in the error buffer, which is bounded.
+    work: Option<(v1::ErrorRecords, oneshot::Receiver<v1::ErrorRecords>)>,
     /// Adds no names, so that it needs no thread.
     pub(crate) without_names: bool,
 }
@@ -45,51 +50,64 @@ pub(crate) struct Symbolizer {
 impl Symbolizer {
     /// Whether a message is being worked on.
     pub(crate) fn is_busy(&self) -> bool {
-        !self.work.is_empty()
+        self.work.is_some()
     }
 
     /// The message that is being worked on, without names.
     pub(crate) fn abandon(&mut self) -> Option<v1::ErrorRecords> {
-        self.work.detach_all();
-        self.unnamed.take()
-    }
-
-    /// Drops debug information that is no longer used.
-    pub(crate) fn sweep(&mut self) {
-        if let Some(old) = self.symbols.take_if(|(_, used)| used.elapsed() >= SYMBOLS_IDLE_TIMEOUT) {
-            // This may take milliseconds.
-            tokio::task::spawn_blocking(move || {
-                drop(old);
-                // The next thread that reads it may have another arena, and could not reuse this memory.
-                memory_trim::trim();
-            });
-        }
+        self.work.take().map(|(unnamed, _)| unnamed)
     }
 
     /// The next message for the supervisor, if one is ready. Never blocks.
     pub(crate) fn next(&mut self, error_buffer: &ErrorBuffer) -> Option<v1::ErrorRecords> {
-        if let Some(done) = self.work.try_join_next() {
-            self.unnamed = None;
-            let (message, symbols) = done.ok()?;
-            self.symbols = symbols.map(|symbols| (symbols, Instant::now()));
-            return Some(message);
+        if let Some((_, named)) = &mut self.work {
+            return match named.try_recv() {
+                Ok(message) => {
+                    self.work = None;
+                    Some(message)
+                }
+                Err(TryRecvError::Empty) => None,
+                Err(TryRecvError::Closed) => self.abandon(),
+            };
         }
-        if self.is_busy() {
-            return None;
-        }
-        let mut message = error_buffer.take()?;
+        let message = error_buffer.take()?;
         if cfg!(not(feature = "symbols")) || self.without_names || message.records.is_empty() {
             return Some(message);
         }
-        self.unnamed = Some(message.clone());
-        let mut symbols = self.symbols.take().map(|(symbols, _)| symbols);
-        self.work.spawn_blocking(move || {
-            // If this panics, perhaps because of invalid debug information, the records are sent without
-            // names.
-            let named = catch_unwind(AssertUnwindSafe(|| name_all(&mut message, &mut symbols)));
-            (message, symbols.filter(|_| named.is_ok()))
-        });
+        if self.thread.is_none() {
+            self.thread = start_thread().ok();
+        }
+        let (reply, named) = oneshot::channel();
+        if self.thread.as_ref().is_none_or(|thread| thread.try_send((message.clone(), reply)).is_err()) {
+            return Some(message);
+        }
+        self.work = Some((message, named));
         None
+    }
+}
+
+/// It is always the same thread, because glibc keeps megabytes for each one that has ever read the debug information.
+fn start_thread() -> io::Result<SyncSender<Task>> {
+    let (sender, tasks) = sync_channel(1);
+    thread::Builder::new().name("wardkeep-names".to_owned()).spawn(move || {
+        while let Ok(first) = tasks.recv() {
+            let further = from_fn(|| tasks.recv_timeout(SYMBOLS_IDLE_TIMEOUT).ok());
+            work_off([first].into_iter().chain(further));
+            memory_trim::trim();
+        }
+    })?;
+    Ok(sender)
+}
+
+/// Keeps the debug information until the last of these tasks is done.
+fn work_off(tasks: impl Iterator<Item = Task>) {
+    let mut symbols = None;
+    for (mut message, reply) in tasks {
+        // If this panics, perhaps because of invalid debug information, the records are sent without names.
+        if catch_unwind(AssertUnwindSafe(|| name_all(&mut message, &mut symbols))).is_err() {
+            symbols = None;
+        }
+        let _ = reply.send(message);
     }
 }
 
