@@ -2,6 +2,7 @@
 //! request.
 
 use std::{
+    path::PathBuf,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU32, Ordering::SeqCst},
@@ -139,11 +140,11 @@ pub async fn run(args: NodeArgs) -> Result<(), Error> {
         })
     });
     // Copies read it when they start.
-    let descriptors = args.copies.map(|_| descriptor_file()).transpose().map_err(AnswerError::Program)?;
+    let descriptors =
+        args.copies.map(|_| descriptor_file(args.path)).transpose().map_err(AnswerError::Program)?;
     let answer: Ward = match args.copies {
         None => answer.stall_timeout(Duration::from_secs(1)).on_panic(on_panic).into(),
         Some(copies) => {
-            let descriptors = descriptors.as_ref().map(|file| file.path().to_owned());
             let serve = Serve { listen: Listen::Port, descriptors, copies, ..Serve::default() };
             let program = Program::new(std::env::current_exe().map_err(AnswerError::Program)?);
             Ward::process("answer", program.args(["copy", args.path.name(), "{port}"]).serves(serve)).into()
@@ -179,8 +180,10 @@ pub async fn run(args: NodeArgs) -> Result<(), Error> {
     builder.bind(&args.listen).await?.run_until(shutdown_signal()).await
 }
 
-fn descriptor_file() -> std::io::Result<tempfile::NamedTempFile> {
-    let file = tempfile::NamedTempFile::new()?;
+/// Its path is a part of the release, so it is the same after a restart. The cluster removes the folder.
+fn descriptor_file(path: Path) -> std::io::Result<PathBuf> {
+    let folder = std::env::var_os("XDG_STATE_HOME").map_or_else(std::env::temp_dir, PathBuf::from);
+    let file = folder.join(format!("{path}.binpb"));
     std::fs::write(&file, pb::FILE_DESCRIPTOR_SET).map(|()| file)
 }
 
