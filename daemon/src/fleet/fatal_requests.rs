@@ -67,7 +67,9 @@ impl FatalRequests {
     pub(crate) fn recall(&mut self, events: &[v1::Event]) {
         for event in events.iter().filter(|event| !event.requests.is_empty()) {
             match event.kind() {
-                v1::EventKind::DiedAtWork => _ = self.add_death(event, true),
+                v1::EventKind::DiedAtWork => {
+                    self.add_death(&Scene { is_recalled: true, ..scene(event) }, &event.requests);
+                }
                 v1::EventKind::RequestBlocked => {
                     let at = date(event.at).unwrap_or_default();
                     let error_id = event.error.as_ref().map(|error| error.id.clone()).unwrap_or_default();
@@ -81,20 +83,13 @@ impl FatalRequests {
 
     /// A process or ward has died while it worked on the requests of this event. Returns false if this death is known
     /// already.
-    pub(crate) fn died(&mut self, event: &v1::Event) -> bool {
-        self.add_death(event, false)
+    pub(crate) fn died(&mut self, event: &v1::Event, has_stalled: bool) -> bool {
+        self.add_death(&Scene { has_stalled, ..scene(event) }, &event.requests)
     }
 
-    fn add_death(&mut self, event: &v1::Event, is_recalled: bool) -> bool {
-        let scene = Scene {
-            at: date(event.at).unwrap_or_default(),
-            process: event.boot_id.clone(),
-            node: event.node.clone(),
-            place: place(event),
-            is_recalled,
-        };
+    fn add_death(&mut self, scene: &Scene, requests: &[v1::RequestId]) -> bool {
         let blocked = self.blocked_hashes();
-        let is_new = self.evidence.died(&scene, &event.requests, self.deaths, |hash| blocked.contains(&hash));
+        let is_new = self.evidence.died(scene, requests, self.deaths, |hash| blocked.contains(&hash));
         self.has_news |= is_new;
         is_new
     }
@@ -302,6 +297,17 @@ fn running(nodes: &Nodes, node: &str, service: &str, died_at: DateTime<Utc>) -> 
     // A deploy may have changed only files that the hash does not cover.
     let deploy = copies.release.as_ref().map(|kept| kept.deploy.as_str()).unwrap_or_default();
     Running::Release(format!("{}/{program}/{deploy}", hashes.node))
+}
+
+fn scene(event: &v1::Event) -> Scene {
+    Scene {
+        at: date(event.at).unwrap_or_default(),
+        process: event.boot_id.clone(),
+        node: event.node.clone(),
+        place: place(event),
+        is_recalled: false,
+        has_stalled: false,
+    }
 }
 
 /// Where something happened: a node, or a ward of it.

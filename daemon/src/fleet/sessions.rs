@@ -334,8 +334,7 @@ impl Fleet {
     /// A ward has ended. If it had stalled, one of the requests that it was working on may be the cause.
     fn cut_off(&mut self, id: &WardId, change: &v1::WardChange) {
         let requests = change.exit.as_ref().map(|exit| exit.requests.as_slice()).unwrap_or_default();
-        let has_stalled = self.steward.ward(id).is_some_and(|view| view.verdict == Verdict::Stalled);
-        if requests.is_empty() || !has_stalled {
+        if requests.is_empty() || !self.has_stalled(id) {
             return;
         }
         let boot = self.nodes.get(&id.node).map(|record| record.boot).unwrap_or_default();
@@ -348,6 +347,10 @@ impl Fleet {
             ..Default::default()
         };
         self.suspect(stalled, "it stalled");
+    }
+
+    fn has_stalled(&self, id: &WardId) -> bool {
+        self.steward.ward(id).is_some_and(|view| view.verdict == Verdict::Stalled)
     }
 
     /// Records the end of one process of a program that serves.
@@ -377,7 +380,8 @@ impl Fleet {
         let text = format!("{how} while it worked on requests to {}", methods(&died.requests));
         let (at, kind) = (Some(timestamp(Utc::now())), v1::EventKind::DiedAtWork.into());
         let died = v1::Event { at, kind, text, ..died };
-        if self.fatal_requests.died(&died) {
+        let ward = WardId { node: died.node.as_str().into(), ward: died.ward.as_str().into() };
+        if self.fatal_requests.died(&died, self.has_stalled(&ward)) {
             self.add_event(died);
             self.fatal_requests.compare_releases(&self.nodes);
             // At once: a node that claims its name must get the rules with this death in them.

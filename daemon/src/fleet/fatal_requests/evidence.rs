@@ -20,7 +20,8 @@ use wardkeep_proto::v1;
 pub(super) const MEMORY: TimeDelta = TimeDelta::minutes(10);
 
 /// If more requests than this were in progress at the same deaths, most of them are innocent, for example because
-/// clients sent them all to the next node. Then it takes twice as many deaths.
+/// clients sent them all to the next node. The same holds if more than this hang together, and a hedge has carried one
+/// of them to the next node. Then it takes twice as many deaths.
 const FEW: usize = 3;
 
 /// A streak is an outage if it has this many deaths without the suspect. One is too few: a call that was cancelled may
@@ -61,6 +62,8 @@ pub(super) struct Scene {
     pub(super) place: String,
     /// An earlier supervisor saw it, so what has succeeded since is not known.
     pub(super) is_recalled: bool,
+    /// It was stopped because it hung. Requests that could still end have had their time.
+    pub(super) has_stalled: bool,
 }
 
 /// What runs at the place of a death.
@@ -79,7 +82,7 @@ struct Death {
     requests: BTreeSet<u64>,
     /// False if successes around it may have gone unreported.
     joins_streak: bool,
-    /// More than [`FEW`] of its requests looked guilty.
+    /// More than [`FEW`] of its requests hung, or looked guilty.
     is_crowded: bool,
     /// Nothing has succeeded after it for [`IDLE_FOR`].
     left_service_idle: bool,
@@ -187,7 +190,8 @@ impl Evidence {
             self.deaths.insert(self.stamp, death);
             let is_new_culprit =
                 |hash: &u64| !is_blocked(*hash) && self.verdict(*hash, needed) == Verdict::Guilty;
-            let is_crowded = hashes.into_iter().filter(is_new_culprit).nth(FEW).is_some();
+            let have_many_hung = scene.has_stalled && hashes.len() > FEW;
+            let is_crowded = have_many_hung || hashes.into_iter().filter(is_new_culprit).nth(FEW).is_some();
             self.deaths.entry(self.stamp).and_modify(|death| death.is_crowded = is_crowded);
         }
         self.forget_old(scene.at, is_blocked);

@@ -52,12 +52,18 @@ impl Lab {
 
     fn dies_with(&mut self, node: &str, requests: Vec<v1::RequestId>) {
         let death = self.death(node, requests);
-        assert!(self.requests.died(&death));
+        assert!(self.requests.died(&death, false));
         self.judge();
     }
 
     fn dies(&mut self, node: &str, hashes: &[u64]) {
         self.dies_with(node, hashes.iter().map(|hash| self.begin(*hash)).collect());
+    }
+
+    fn stalls(&mut self, node: &str, hashes: &[u64]) {
+        let death = self.death(node, hashes.iter().map(|hash| self.begin(*hash)).collect());
+        assert!(self.requests.died(&death, true));
+        self.judge();
     }
 
     /// A client sends a request to one node and then to the other, and both die.
@@ -102,8 +108,8 @@ const NONE: [u64; 0] = [];
 fn what_several_deaths_have_in_common_is_blocked() {
     let mut lab = Lab::new(&[]);
     let first = lab.death("shop-1", [1, 2, 1].map(|hash| lab.begin(hash)).to_vec());
-    assert!(lab.requests.died(&first));
-    assert!(!lab.requests.died(&first), "told again");
+    assert!(lab.requests.died(&first, false));
+    assert!(!lab.requests.died(&first, false), "told again");
     lab.judge();
     assert_eq!(lab.blocked(), NONE);
     lab.dies("shop-2", &[3, 1]);
@@ -143,6 +149,31 @@ fn if_two_deaths_have_much_in_common_more_of_them_have_to_narrow_it_down() {
         lab.blocked().len()
     });
     assert_eq!(blocked, [0, 0, 0, 5]);
+}
+
+#[test]
+fn a_request_that_hangs_among_many_others_is_blocked_only_after_twice_as_many_deaths() {
+    let mut lab = Lab::new(&[]);
+    lab.stalls("a", &[1, 10, 11, 12]);
+    lab.stalls("b", &[1, 20, 21, 22]);
+    lab.succeeds("a", 9);
+    assert_eq!(lab.blocked(), NONE);
+    lab.stalls("a", &[1, 30, 31, 32]);
+    lab.stalls("b", &[1, 40, 41, 42]);
+    assert_eq!(lab.blocked(), [1]);
+}
+
+#[test]
+fn two_deaths_are_enough_if_few_requests_hang_or_if_the_processes_crash() {
+    let mut lab = Lab::new(&[]);
+    lab.stalls("a", &[1, 10, 11]);
+    lab.stalls("b", &[1, 20, 21]);
+    assert_eq!(lab.blocked(), [1]);
+
+    let mut lab = Lab::new(&[]);
+    lab.dies("a", &[1, 10, 11, 12]);
+    lab.dies("b", &[1, 20, 21, 22]);
+    assert_eq!(lab.blocked(), [1]);
 }
 
 #[test]

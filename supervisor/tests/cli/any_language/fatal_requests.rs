@@ -1,5 +1,7 @@
 //! Requests that were in progress when copies died: which are blocked, and for how long.
 
+use futures_util::future::join_all;
+
 use super::*;
 
 /// `worker.py`, but every call kills it while the file `away` exists, and `echo WORD` does while the file WORD exists.
@@ -75,6 +77,26 @@ async fn a_good_request_is_blocked_only_if_it_kills_while_others_succeed() {
         assert_eq!(reason(&node.call("Once", "echo home").await.unwrap_err()), "REQUEST_BLOCKED");
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_request_that_hangs_twice_is_blocked_unless_many_others_hang_with_it() {
+    for (copies, others, blocks) in [(1, 0, 1), (1, 4, 0), (2, 0, 1), (2, 12, 0)] {
+        with_lab(async |lab| {
+            let keys = format!("serve = true\ncopies = {copies}\nstall_timeout = '2s'\ngrace = '100ms'");
+            let node = lab.node("n", WORKER, &keys).await;
+            for round in 1..=2 {
+                let others = (0..others).map(|other| format!("sleep 1000 {round} {other}"));
+                let requests = Vec::from_iter(others.chain(["sleep 1000".to_owned()]));
+                join_all(requests.iter().map(|request| node.call("Once", request))).await;
+                lab.site.view().await.ward("n", "work", |ward| ward.restarts >= round).await;
+                is_answered(&node, "home").await;
+            }
+            assert!(lab.events(v1::EventKind::DiedAtWork).await.len() >= 2);
+            assert_eq!(lab.events(v1::EventKind::RequestBlocked).await.len(), blocks, "{copies} copies");
+        })
+        .await;
+    }
 }
 
 #[tokio::test]
