@@ -168,8 +168,13 @@ pub async fn serve<L: Listener>(
 
 /// The first half of [`serve`], for those who need the node before it runs.
 #[doc(hidden)]
-pub fn bind<L: Listener>(builder: NodeBuilder, listener: L, address: SocketAddr) -> Result<Node<L>, Error> {
+pub fn bind<L: Listener>(
+    mut builder: NodeBuilder,
+    listener: L,
+    address: SocketAddr,
+) -> Result<Node<L>, Error> {
     panics::install_hook();
+    builder.hooks.is_simulated = true;
     builder.serve_on(listener, address, reexec::Plan::none())
 }
 
@@ -178,7 +183,6 @@ pub fn bind<L: Listener>(builder: NodeBuilder, listener: L, address: SocketAddr)
 pub async fn run<L: Listener>(node: Node<L>, shutdown: impl Future<Output = ()>) -> Result<(), Error> {
     let Node { mut setup, listener, router, limits, tls, .. } = node;
     setup.symbolizer.without_names = true;
-    setup.hooks.is_simulated = true;
     setup.host.home.utilisation.simulate();
     setup.host.hurries = setup.hooks.has(Flaw::HurriesStops);
     let stop = setup.shutdown.clone();
