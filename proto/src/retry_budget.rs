@@ -12,6 +12,9 @@
 //! A repeat that fails costs 1, and one that succeeds earns 1. A call that succeeds earns 0.02. So repeats go on while most of
 //! them succeed, probes are at most 2 % of the calls, and there are none while every call fails.
 //!
+//! Each probe makes the next one twice as rare, until a repeat succeeds. Calls may succeed without the part that is overloaded, such
+//! as answers from a cache. Steady probes of several tiers would then use up the little capacity that it has to recover with.
+//!
 //! Clients use this for their members, and nodes for their copies (`node/src/serving/retries.rs`).
 
 use std::time::Duration;
@@ -23,6 +26,8 @@ const PROBE: f64 = 3.0;
 /// Retries leave this much. So requests that fail everywhere cannot keep other calls from leaving a server that has died.
 const RESERVE: f64 = 2.0;
 const PROBE_RATIO: f64 = 0.02;
+/// With these, there is a probe for every 800 calls.
+const MAX_HALVINGS: u8 = 4;
 /// The budget: one retry for five calls that succeed, as in Envoy and Finagle, and ten more.
 const RATIO: f64 = 0.2;
 const BURST: f64 = 10.0;
@@ -46,11 +51,13 @@ pub struct RetryBudget {
     /// Each retry takes one.
     tokens: f64,
     failed_at: Duration,
+    /// Since a repeat has last succeeded.
+    probes: u8,
 }
 
 impl Default for RetryBudget {
     fn default() -> Self {
-        Self { credit: FULL, tokens: BURST, failed_at: Duration::ZERO }
+        Self { credit: FULL, tokens: BURST, failed_at: Duration::ZERO, probes: 0 }
     }
 }
 
@@ -75,6 +82,7 @@ impl RetryBudget {
             // A probe pays at once, so that no second one starts while it runs.
             if !self.is_open() {
                 self.charge(RESERVE);
+                self.probes = self.probes.saturating_add(1);
             }
         }
     }
@@ -82,12 +90,14 @@ impl RetryBudget {
     /// No server has begun the probe that was paid for, so another one may be sent.
     pub fn give_back_probe(&mut self) {
         self.credit = self.credit.max(PROBE);
+        self.probes = self.probes.saturating_sub(1);
         self.tokens = BURST.min(self.tokens + 1.0);
     }
 
     /// A repeat has succeeded.
     pub fn repeat_succeeded(&mut self) {
         self.credit = (self.credit + 1.0).clamp(OPEN, FULL);
+        self.probes = 0;
     }
 
     /// A repeat has failed, or its call has ended without an answer.
@@ -98,8 +108,14 @@ impl RetryBudget {
 
     /// A call has succeeded, with or without a repeat.
     pub fn call_succeeded(&mut self, now: Duration) {
-        let is_calm = now.saturating_sub(self.failed_at) >= CALM;
-        self.credit = if is_calm { FULL } else { FULL.min(self.credit + PROBE_RATIO) };
+        if now.saturating_sub(self.failed_at) >= CALM {
+            self.credit = FULL;
+            self.probes = 0;
+        }
+        // The reserve for failovers returns at the full rate. The first probe is one of the three retries that an outage gets.
+        let halvings =
+            if self.credit < RESERVE { 0 } else { self.probes.saturating_sub(1).min(MAX_HALVINGS) };
+        self.credit = FULL.min(self.credit + PROBE_RATIO / f64::from(1 << halvings));
         self.tokens = BURST.min(self.tokens + RATIO);
     }
 
@@ -149,10 +165,29 @@ mod tests {
     }
 
     #[test]
-    fn retries_that_fail_are_at_most_two_percent_of_the_calls_and_leave_room_for_a_failover() {
+    fn retries_that_fail_become_rare_and_leave_room_for_a_failover() {
         let mut budget = RetryBudget::default();
-        assert!((150..=203).contains(&retried(&mut budget, 10_000, 10, false)));
+        retried(&mut budget, 2_000, 10, false);
+        assert!((11..=12).contains(&retried(&mut budget, 10_000, 10, false)));
         assert!(!budget.is_open() && budget.allows(Repeat::Failover));
+    }
+
+    #[test]
+    fn after_a_probe_has_succeeded_the_next_outage_is_probed_as_often_as_the_first() {
+        let mut budget = RetryBudget::default();
+        let first = retried(&mut budget, 2_000, 10, false);
+        assert!(retried(&mut budget, 2_000, 10, true) > 100);
+        assert_eq!(retried(&mut budget, 2_000, 10, false), first);
+    }
+
+    #[test]
+    fn failovers_return_as_soon_after_many_probes_as_after_none() {
+        let mut budget = RetryBudget::default();
+        retried(&mut budget, 2_000, 10, false);
+        (0..5).for_each(|_| budget.repeat_failed(NOW, Repeat::Failover));
+        assert!(!budget.allows(Repeat::Failover));
+        (0..51).for_each(|_| budget.call_succeeded(NOW));
+        assert!(budget.allows(Repeat::Failover));
     }
 
     #[test]

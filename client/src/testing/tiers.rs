@@ -127,6 +127,13 @@ fn answers_from_a_cache_do_not_keep_an_outage_going() {
 }
 
 #[test]
+fn the_probes_of_five_tiers_leave_a_database_room_to_recover() {
+    let stack = any_stack(34);
+    assert!(stack.timeouts.len() == 5 && stack.cached > 0.5 && stack.load == 0.9);
+    assert!(recovery(&stack, &run(&stack, Way::RustClients, 34, SECOND * 100)).is_some());
+}
+
+#[test]
 fn five_calm_tiers_add_little_load() {
     let stack = Stack { timeouts: vec![SECOND; 5], ..shop(0.5, Trigger::Slow(1), SECOND * 20) };
     assert!(while_it_lasts(&stack, Way::Proxies).1 < 1.05);
