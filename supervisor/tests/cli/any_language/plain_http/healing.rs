@@ -46,6 +46,10 @@ async fn safe_requests_are_hedged_and_repeated_and_others_are_sent_once() {
             let pids = [web.ok("POST /pid").await, web.ok("POST /pid").await];
             pids.iter().all(|pid| copies.contains(pid) && *pid != dead)
         } {}
+        // The new copy gets calls a moment before the proxy hears of it. Until then, the reason is `no_other_copy`.
+        while !folder.run("requests --route /pid -n 1 -o json").await.1.contains("not_late") {
+            web.ok("GET /pid").await;
+        }
 
         let broken = web.ok("POST /break").await;
         for _ in 0..6 {
