@@ -133,8 +133,9 @@ if args.upgrades:
     EVENTS = [("upgrade", None), *EVENTS, ("change_proxy", None)]
 with Soaked(args.wardkeep) as started:
     found, measured = soak(started, args.minutes * 60 // args.every, args.every)
-    first = statistics.median(measured[: len(EVENTS)])
-    last = statistics.median(measured[-len(EVENTS) :])
-    print(f"median memory in the first round {first:.1f} MiB, in the last {last:.1f}, at most {max(measured):.1f}")
+    # The records of requests and deploys are bounded, but fill at first. So the second half has the closer bound.
+    starts = [0, len(measured) // 2, len(measured) - len(EVENTS)]
+    first, middle, last = [statistics.median(measured[start:][: len(EVENTS)]) for start in starts]
+    print(f"median MiB: first round {first:.1f}, middle {middle:.1f}, last {last:.1f}; at most {max(measured):.1f}")
     assert not found, found
-    assert last <= first * 1.25 and max(measured) <= first * 1.5
+    assert last <= middle * 1.1 and max(measured) <= first * 1.5
