@@ -135,7 +135,10 @@ class History:
             if now != seen or self.is_changing(is_unsure):
                 seen = now
                 since = time.monotonic()
-            needed = QUIET_SECONDS if seen["up"] and differences(played.after, seen) else STEADY_SECONDS
+            differs = seen["up"] and differences(played.after, seen)
+            if differs and any(time.monotonic() < until for _, until in self.processes.pauses()):
+                continue
+            needed = QUIET_SECONDS if differs else STEADY_SECONDS
             if len(seen["web"]) > (min(played.after["copies"]) if seen["up"] else 0):
                 # One may be an old copy that finishes its streams, or one that has its grace after `up` was killed.
                 needed = max(needed, WARD_GRACE_SECONDS + STEADY_SECONDS)

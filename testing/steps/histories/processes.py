@@ -7,6 +7,9 @@ import threading
 import time
 
 NEVER = float("inf")
+# The defaults of `backoff_max`, with time for a start, and of `backoff_reset`.
+LONGEST_PAUSE_SECONDS = 32
+ROW_SECONDS = 60
 # The flaws that show in each role.
 FLAWS_OF = {
     "web": {"web fails", "web crashes"},
@@ -79,6 +82,18 @@ class Processes:
     def of(self, project, role=None):
         with self.lock:
             return [it for it in self.by_pid.values() if it.project == project and role in (None, it.role)]
+
+    def pauses(self, role=None):
+        """The times in which a restart may wait, because a process has failed soon after a crash of its program."""
+        spans = []
+        for process in self.of("shop", role):
+            failed = min(process.crashed, process.harmed)
+            others = self.of("shop", process.role)
+            follows_crash = any(process.started - ROW_SECONDS < it.crashed < process.started for it in others)
+            if follows_crash and failed <= process.ended < process.started + ROW_SECONDS:
+                starts = [it.started for it in others if it.started > failed]
+                spans.append((failed, min([process.ended + LONGEST_PAUSE_SECONDS, *starts])))
+        return spans
 
     def alive(self, project, role=None):
         self.update()

@@ -54,7 +54,8 @@ class Promises:
         # Times in which something was wrong that is not wardkeep's fault.
         flawed = [it for it in self.processes.of("shop") if it.is_flawed()]
         self.web_troubles = history.owner.lasting_faults + [(it.started, it.ended) for it in flawed if it.role == "web"]
-        self.troubles = self.web_troubles + [(it.started, it.ended) for it in flawed]
+        self.web_troubles += self.processes.pauses("web")
+        self.troubles = self.web_troubles + [(it.started, it.ended) for it in flawed] + self.processes.pauses()
         self.web_stopped = self.spans(lambda it: False in it.meanwhile["web runs"])
         self.web_flawed = self.spans(lambda it: it.meanwhile.may_be_flawed("web"))
         self.database_slow = self.spans(lambda it: any(done.step.kind == "slow database" for done in it.done))
