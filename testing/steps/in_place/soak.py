@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Runs `up` under generated ordinary traffic, with a fault or a deploy every few minutes.
 
-It is one process throughout, so that a slow leak shows. `--upgrades` adds upgrades in place, and changes of
-`[proxy]`, which also start a new process.
+It is one process throughout, and its bounded records are filled first, so that a slow leak shows. `--upgrades` adds
+upgrades in place, and changes of `[proxy]`, which also start a new process.
 
 python3 testing/steps/in_place/soak.py WARDKEEP [--minutes 120] [--every 150] [--upgrades]
 """
@@ -19,6 +19,9 @@ import time
 
 from load import Caller, Load
 from sites import Up
+
+# So many deploys stay in memory.
+KEPT_DEPLOYS = 32
 
 
 class Visitors(Load):
@@ -49,6 +52,10 @@ class Visitors(Load):
 class Soaked(Up):
     grace = "30s"
     releases = itertools.count(1)
+
+    def start_daemon(self):
+        # Otherwise glibc keeps megabytes of free memory at one time and not at another, which would hide a leak.
+        self.daemons = [self.spawn(self.installed, "up", MALLOC_TRIM_THRESHOLD_="131072")]
 
     def web_copy(self):
         (ward,) = [it for it in self.status()["wards"] if it["ward"] == "web"]
@@ -94,6 +101,14 @@ EVENTS = [
 ]
 
 
+def fill_records(site):
+    with Visitors(site, range(12), pause=0.05) as load:
+        for number in range(1, KEPT_DEPLOYS + 1):
+            site.deploy()
+            print(time.strftime("%X"), f"deploy {number} of {KEPT_DEPLOYS}: {site.usage()[1]:.1f} MiB", flush=True)
+    assert not load.failures, load.failures
+
+
 def soak(site, events, seconds):
     """Returns what was wrong, and the memory after each event."""
     wrong = []
@@ -132,10 +147,10 @@ args = parser.parse_args()
 if args.upgrades:
     EVENTS = [("upgrade", None), *EVENTS, ("change_proxy", None)]
 with Soaked(args.wardkeep) as started:
+    fill_records(started)
     found, measured = soak(started, args.minutes * 60 // args.every, args.every)
-    # The records of requests and deploys are bounded, but fill at first. So the second half has the closer bound.
     starts = [0, len(measured) // 2, len(measured) - len(EVENTS)]
     first, middle, last = [statistics.median(measured[start:][: len(EVENTS)]) for start in starts]
     print(f"median MiB: first round {first:.1f}, middle {middle:.1f}, last {last:.1f}; at most {max(measured):.1f}")
     assert not found, found
-    assert last <= middle * 1.1 and max(measured) <= first * 1.5
+    assert last <= first * 1.1 and max(measured) <= first * 1.5
