@@ -165,24 +165,12 @@ impl Prober {
         let mut first = None;
         for way in self.probe.ways.clone() {
             let command = OnceLock::new();
-            let overdue = async {
-                sleep(limit).await;
-                let watched =
-                    Vec::from_iter(program.iter().chain(command.get()).map(|pid| Starvation::of(*pid)));
-                let is_starved = || watched.iter().any(|it| it.goes_on(limit));
-                // One that hangs in a loop looks the same at first.
-                if is_starved() {
-                    sleep(STARVATION_STEP).await;
-                }
-                while is_starved() {
-                    starved();
-                    sleep(STARVATION_STEP).await;
-                }
-            };
             let answer = tokio::select! {
                 biased;
                 answer = self.ask_by(&way, &command) => answer,
-                () = overdue => Err(ProbeFailure::Unhealthy(format!("no answer within {limit:?}"))),
+                () = overdue(limit, program, &command, &starved) => {
+                    Err(ProbeFailure::Unhealthy(format!("no answer within {limit:?}")))
+                }
             };
 
             match answer {
@@ -215,6 +203,34 @@ impl Prober {
                 None => Err(ProbeFailure::NotAsked("it has no command".into())),
             },
         }
+    }
+}
+
+/// Returns when no answer is to be expected. `command` has the PID of a probe that is one.
+async fn overdue(limit: Duration, program: Option<i32>, command: &OnceLock<i32>, starved: &impl Fn()) {
+    sleep(limit).await;
+    let watched = Vec::from_iter(program.iter().chain(command.get()).map(|pid| Starvation::of(*pid)));
+    let is_starved = || watched.iter().any(|it| it.goes_on(limit));
+    // One that hangs in a loop looks the same at first.
+    if is_starved() {
+        sleep(STARVATION_STEP).await;
+    }
+
+    // One look may find all of them asleep, with the answer unread or on its way. So after a wait for a processor, the
+    // timeout is reset once.
+    let mut left = if is_starved() { limit } else { Duration::ZERO };
+    while !left.is_zero() {
+        if is_starved() {
+            starved();
+        } else {
+            left = left.saturating_sub(STARVATION_STEP);
+        }
+        sleep(STARVATION_STEP).await;
+    }
+
+    // A command has answered with its exit status. The wait for the rest of its output has its own deadline.
+    if command.get().is_some_and(|pid| subprocess::has_ended(pid.cast_unsigned())) {
+        pending::<()>().await;
     }
 }
 
@@ -270,4 +286,48 @@ async fn run(program: &Program, guard: &Arc<Guard>, pid: &OnceLock<i32>) -> Resu
         Some(reason) => format!("{reason:.200} ({})", output.status),
         None => output.status.to_string(),
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures_util::FutureExt as _;
+    use tokio::time::Instant;
+
+    use super::*;
+
+    fn prober_of(script: &str) -> Prober {
+        let mut probe = Probe::command(["sh", "-c", script].into_iter().map(OsString::from)).unwrap();
+        probe.timeout = Duration::from_millis(1);
+        Prober::new(&probe, &Program::new("true"), Arc::default())
+    }
+
+    #[tokio::test]
+    async fn a_command_that_has_ended_has_answered_even_if_the_node_reads_that_late() {
+        let folder = tempfile::tempdir().unwrap();
+        let pid_file = folder.path().join("pid");
+        // What it leaves behind keeps its output open, so the answer is not complete at once.
+        let script = format!("setsid sh -c 'sleep 1 &'; echo $$ > {}", pid_file.display());
+        let mut prober = prober_of(&script);
+        let mut answer = pin!(prober.ask(None, || ()));
+        assert!(answer.as_mut().now_or_never().is_none());
+
+        // The node does not run until the command has ended.
+        let deadline = Instant::now() + Duration::from_secs(60);
+        let pid = || std::fs::read_to_string(&pid_file).ok()?.trim().parse().ok();
+        while !pid().is_some_and(subprocess::has_ended) {
+            assert!(Instant::now() < deadline, "the command has not ended");
+            std::thread::sleep(Duration::from_millis(10));
+        }
+
+        answer.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_command_that_hangs_has_not_answered() {
+        let failure = prober_of("sleep 600").ask(None, || ()).await.unwrap_err();
+
+        assert_eq!(failure.to_string(), "no answer within 1ms");
+    }
 }

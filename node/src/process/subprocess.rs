@@ -157,7 +157,7 @@ impl Capture {
 }
 
 /// Whether a child has ended. Also true if there is no such child, because then there is nothing to wait for.
-fn has_ended(pid: u32) -> bool {
+pub(super) fn has_ended(pid: u32) -> bool {
     let dead = WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT | WaitPidFlag::WNOHANG;
     !matches!(waitid(Id::Pid(Pid::from_raw(pid.cast_signed())), dead), Ok(WaitStatus::StillAlive))
 }
