@@ -65,8 +65,9 @@ class Shop(Project):
         found = collections.Counter()
         for service in "web", "worker", "beat":
             for name in self.containers(service):
-                release = self.shell(f"docker exec {name} grep . shop/release", check=False).stdout
-                found[service, int(release or 0)] += 1
+                # This fails in a container that is being replaced, and Docker says so on stdout.
+                asked = self.shell(f"docker exec {name} grep . shop/release", check=False)
+                found[service, int(asked.stdout) if asked.returncode == 0 else 0] += 1
         return dict(found)
 
 
