@@ -1,9 +1,10 @@
-//! Failpoints: places where a test can abort the supervisor, and a disk that a test can fill. They exist only
-//! in debug builds.
+//! Failpoints: places where a test can abort the supervisor, and a disk that a test can fill or slow down. They
+//! exist only in debug builds.
 //!
 //! `WARDKEEP_FAILPOINT=NAME` aborts the process when it first reaches the failpoint, `NAME*2` when it reaches
 //! it for the second time. With `WARDKEEP_FAILPOINT_FROM=FILE`, that begins when the file exists.
 //! `WARDKEEP_DISK_FULL=FILE` makes all writes to the history fail while the file exists.
+//! `WARDKEEP_DISK_SLOW=FILE` delays the next jobs by two seconds after they were taken, and removes the file before that.
 
 /// Aborts the process if `WARDKEEP_FAILPOINT` names this failpoint.
 #[cfg(debug_assertions)]
@@ -36,6 +37,17 @@ pub(crate) fn disk_is_full() -> bool {
         .as_ref()
         .is_some_and(|flag| flag.exists())
 }
+
+/// Blocks as if the disk were slow.
+#[cfg(debug_assertions)]
+pub(crate) fn wait_for_slow_disk() {
+    if std::env::var_os("WARDKEEP_DISK_SLOW").is_some_and(|flag| std::fs::remove_file(flag).is_ok()) {
+        std::thread::sleep(std::time::Duration::from_secs(2));
+    }
+}
+
+#[cfg(not(debug_assertions))]
+pub(crate) fn wait_for_slow_disk() {}
 
 #[cfg(not(debug_assertions))]
 pub(crate) fn reach(_: &str) {}

@@ -24,7 +24,7 @@ use wardkeep_proto::{
     headers::{REFUSED, SERVED_BY},
     v1::{self, replica_client::ReplicaClient},
 };
-use wardkeep_server::wire::to_duration;
+use wardkeep_server::{upgrade, wire::to_duration};
 use wardkeep_tls::Credentials;
 
 use crate::{
@@ -52,6 +52,9 @@ const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long deliveries go on when the supervisor stops. That is enough to reach their nodes.
 const LAST_DELIVERIES: Duration = Duration::from_millis(500);
+
+/// The same in an upgrade of `up`. Its node is replaced too, so nobody could ask it later what it has done or refused.
+const LAST_DELIVERIES_OF_UPGRADE: Duration = Duration::from_secs(5);
 
 /// Largest reply that is kept, in bytes.
 const MAX_REPLY_BYTES: usize = 4 << 20;
@@ -180,11 +183,12 @@ pub(crate) async fn run(
     .await;
 
     offers.send_replace(None);
+    let limit = if upgrade::is_leaving() { LAST_DELIVERIES_OF_UPGRADE } else { LAST_DELIVERIES };
     tokio::select! {
         biased;
         // Another supervisor may be asking for these jobs already.
         Some(_) = OptionFuture::from(lease.as_ref().map(Lease::ended)) => {}
-        _ = timeout(LAST_DELIVERIES, deliveries.finish(&jobs, taken)) => {}
+        _ = timeout(limit, deliveries.finish(&jobs, taken)) => {}
     }
 }
 

@@ -305,6 +305,7 @@ impl Taker {
     fn hand_over(&self, taken: Option<(Vec<Delivery>, Option<DateTime<Utc>>)>) {
         let (taken, next) = taken.unwrap_or_else(|| (Vec::new(), Some(Utc::now() + TAKE_AGAIN)));
         if !taken.is_empty() {
+            failpoint::wait_for_slow_disk();
             let taken: Taken =
                 taken.into_iter().map(|delivery| (delivery, CancellationToken::new())).collect();
             let cancels =

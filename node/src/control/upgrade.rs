@@ -18,7 +18,7 @@ use crate::{
     handover::{Envelope, NOTE, NodeState, ProcessState, Stop, VERSION, WardState, millis},
 };
 
-/// Jobs may still arrive for so long after the supervisor was told to hold them back.
+/// Jobs may still arrive for so long after the supervisor was told to hold them back. Later ones are refused.
 const LAST_JOBS: Duration = Duration::from_secs(1);
 
 /// The same for commands.

@@ -30,10 +30,14 @@ use tokio::{
     sync::watch,
     time::{Instant, timeout, timeout_at},
 };
+use tokio_util::task::task_tracker::TaskTrackerToken;
 use tonic::{Status, body::Body};
 use uuid::Uuid;
 use wardkeep_proto::{Error, headers};
-use wardkeep_server::well_formed::{refuse, unbegun};
+use wardkeep_server::{
+    upgrade,
+    well_formed::{refuse, unbegun},
+};
 
 use crate::{
     attempts::{Arrival, AttemptRegistry, Ticket},
@@ -124,7 +128,7 @@ enum FoundReply {
     Wait(DedupeWait),
     /// The stored reply of a run that has ended.
     Answer(Arc<CachedReply>),
-    /// The node does not know this call, and has no room to run it.
+    /// The node does not know this call, and cannot run it now.
     Refused(Error),
     /// The caller disconnected before it had sent the whole request.
     CallerGone,
@@ -151,6 +155,7 @@ async fn find(
     // With this, the run can be withdrawn as a whole.
     let ticket =
         detached.and_then(|(_, calls)| calls.enter((id, 0), Arrival::default(), tokio::time::Instant::now()));
+    let job = detached.map(|_| incarnation.home.jobs.get_or_init(Default::default).token());
     let abort = incarnation.abort_token();
     let run = Arc::new(SharedRun {
         stage: watch::Sender::new(Stage::Queued),
@@ -174,6 +179,13 @@ async fn find(
                 Found::Nothing if matches!(detached, Some((Detached::Join, _))) => {
                     return Err(NodeError::NothingToJoin { method: key.1.to_string() }.into());
                 }
+                // The successor would not know the job.
+                Found::Nothing if detached.is_some() && upgrade::is_leaving() => {
+                    let ward = incarnation.ward.to_string();
+                    let refusal =
+                        NodeError::WardNotRunning { ward, state: "on a node that is being upgraded" };
+                    return Ok(FoundReply::Refused(refusal.into()));
+                }
                 Found::Nothing => memory.begin(key.clone(), hash, run.clone()),
                 _ => {}
             }
@@ -193,6 +205,7 @@ async fn find(
                     run,
                     stored: false,
                     _ticket: ticket,
+                    _job: job,
                 };
                 let execution = running.execute(call.clone(), request);
                 call.spawn(incarnation.work().track_future(execution));
@@ -236,6 +249,8 @@ struct RunningCall {
     /// Whether the result has been stored.
     stored: bool,
     _ticket: Option<Ticket>,
+    /// An upgrade waits for it.
+    _job: Option<TaskTrackerToken>,
 }
 
 impl RunningCall {
@@ -243,8 +258,6 @@ impl RunningCall {
     async fn execute(mut self, first: Arc<Call>, request: Request<Body>) {
         let call = Arc::new(Call::for_shared_run(&first, self.run.cancellation.clone()));
         let run = self.run.clone();
-        let jobs = &first.incarnation().home.jobs;
-        let _job = run.alone.is_some().then(|| jobs.get_or_init(Default::default).token());
         let work = self.work(call, first.layered.as_deref(), request);
         tokio::select! {
             () = work => {}

@@ -45,7 +45,8 @@ impl Folder {
         command
             .args(line.split(' '))
             .current_dir(self.site.dir.path())
-            .env("WARDKEEP_TLS_DIR", self.site.path("tls"));
+            .env("WARDKEEP_TLS_DIR", self.site.path("tls"))
+            .env("WARDKEEP_DISK_SLOW", self.site.path("slow-disk"));
         command
     }
 
@@ -330,6 +331,29 @@ async fn an_upgrade_waits_for_the_job_that_runs_and_holds_back_the_next() {
         while !folder.ok("job ls").await.contains("\n3 done\n") {}
         assert_eq!(folder.site.lines("runs").len(), 3);
         assert_eq!(client.ask("").await.pid, before);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_job_that_is_on_its_way_when_an_upgrade_begins_runs_once() {
+    with_folder(async |folder| {
+        let _up = folder.up(&format!("-- {} -B worker.py unix:{{socket}}", folder.python)).await;
+        // The old supervisor would not wait that long for its end.
+        let request = r#"{"text": "note runs sleep 5"}"#;
+        let mut add = folder.command("job add test.Work/Once --wait --timeout 2m");
+        folder.ok("call test.Work/Do {}").await;
+        folder.site.write("slow-disk", "");
+
+        let upgrade = async {
+            until(|| !fs::exists(folder.site.path("slow-disk")).unwrap()).await;
+            folder.ok("upgrade").await
+        };
+        let (added, _) = tokio::join!(add.arg(request).output(), upgrade);
+
+        let added = added.unwrap();
+        assert!(added.status.success(), "{added:?}");
+        assert_eq!(folder.site.lines("runs").len(), 1);
     })
     .await;
 }
