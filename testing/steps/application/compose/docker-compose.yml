@@ -22,6 +22,8 @@ services:
     command: python -m celery -A shop.tasks worker --concurrency 2 --without-mingle --without-gossip
     deploy: {replicas: 2}
     stop_grace_period: 10m
+    # As PID 1, Celery ignores SIGTERM until it has started. A stop would then take the whole grace.
+    init: true
     labels: {wardkeep.release_with: web}
   beat:
     <<: *site
