@@ -161,6 +161,9 @@ class History:
         alive = self.processes.alive("shop")
         if any(it.signalled < NEVER or it.role in ("migration", "setup") for it in alive):
             return True
+        # On a busy machine, a program can load for longer than `STEADY_SECONDS`.
+        if any(it.ready == NEVER and it.role != "backup" and it.harmed == NEVER for it in alive):
+            return True
         if not may_deploy:
             return False
         look = self.callers.looks[-1]
