@@ -18,7 +18,9 @@ pub fn groups_of(nodes: &[u32]) -> Vec<(u32, i32)> {
 fn is_program(pid: i32, node: i32) -> bool {
     let command = |pid| std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     let line = command(pid);
-    !line.split(|byte| *byte == 0).any(|word| word == b"wardkeep-guard") && line != command(node)
+    let is_guard = line.split(|byte| *byte == 0).any(|word| word == b"wardkeep-guard");
+    // The line is empty in the middle of `exec`, also that of the guard.
+    !line.is_empty() && !is_guard && line != command(node)
 }
 
 /// Returns those of the process groups that still have a process. Zombies do not count.
@@ -59,6 +61,11 @@ impl Stat {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_process_without_a_command_line_is_no_program() {
+        assert!(!is_program(i32::MAX, std::process::id().cast_signed()));
+    }
 
     #[test]
     fn a_name_may_contain_parentheses() {
