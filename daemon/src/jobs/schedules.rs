@@ -64,6 +64,7 @@ pub(crate) async fn run(
     if fleet.wait_for(|fleet| fleet.supervisor.is_some()).await.is_err() {
         return;
     }
+    let leads_since = Instant::now();
     let (mut plans, mut asked_at) =
         (planned(&file.borrow_and_update().limits.schedules, &[]), Instant::now());
     loop {
@@ -74,7 +75,7 @@ pub(crate) async fn run(
         let unknown = plans.iter_mut().filter(|plan| !starts_ward(plan) && (asks_all || plan.call.is_none()));
         join_all(unknown.map(|plan| prepare(plan, &nodes, tls.as_ref()))).await;
         for plan in plans.iter_mut().filter(|plan| starts_ward(plan)) {
-            plan.hosts = hosts(&fleet.borrow(), &plan.schedule.ward);
+            plan.hosts = hosts(&fleet.borrow(), &plan.schedule.ward, leads_since.elapsed());
         }
 
         let current = plans.clone();
@@ -101,7 +102,7 @@ pub(crate) async fn run(
         tokio::select! {
             () = sleep(pause) => {}
             Ok(()) = nodes_changed, if plans.iter().any(|plan| !starts_ward(plan) && plan.call.is_none()) => {}
-            Some(()) = wards_changed(&mut fleet, &plans), if plans.iter().any(starts_ward) => {}
+            Some(()) = wards_changed(&mut fleet, &plans, leads_since), if plans.iter().any(starts_ward) => {}
             Ok(()) = file.changed() => plans = planned(&file.borrow_and_update().limits.schedules, &plans),
         }
     }
@@ -111,9 +112,15 @@ fn starts_ward(plan: &Plan) -> bool {
     !plan.schedule.ward.is_empty()
 }
 
-async fn wards_changed(fleet: &mut watch::Receiver<Arc<v1::Fleet>>, plans: &[Plan]) -> Option<()> {
+async fn wards_changed(
+    fleet: &mut watch::Receiver<Arc<v1::Fleet>>,
+    plans: &[Plan],
+    leads_since: Instant,
+) -> Option<()> {
     let has_news = |fleet: &Arc<v1::Fleet>| {
-        plans.iter().any(|plan| starts_ward(plan) && plan.hosts != hosts(fleet, &plan.schedule.ward))
+        plans.iter().any(|plan| {
+            starts_ward(plan) && plan.hosts != hosts(fleet, &plan.schedule.ward, leads_since.elapsed())
+        })
     };
     sleep(PAUSE).await;
     fleet.wait_for(has_news).await.ok().map(drop)

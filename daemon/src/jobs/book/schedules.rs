@@ -79,6 +79,9 @@ fn skip(state: &mut ScheduleState, runs: u64) {
 
 fn follow_ward(plan: &Plan, state: &mut ScheduleState, now: DateTime<Utc>) {
     let Plan { schedule, timetable, hosts, .. } = plan;
+    if ward_runs::awaits_node(state, hosts) {
+        return;
+    }
     ward_runs::update(state, hosts);
     if let Some((due, missed)) = due(state, timetable, now) {
         if ward_runs::may_overlap(state, hosts, schedule.repeatable) {
@@ -283,6 +286,55 @@ mod tests {
             assert_eq!(self.state().skipped, 0);
             runs
         }
+    }
+
+    /// A nightly ward whose first run has begun on b, and a new supervisor that finds the next one due.
+    fn nightly_ward_after_a_downtime() -> (World, DateTime<Utc>) {
+        let mut world = World::new("0 3 * * *", "UTC", at("2027-01-01T00:00:00"));
+        world.plan.schedule.ward = "backup".into();
+        world.plan.hosts = vec![Host { node: "b".into(), ..Host::default() }];
+        world.begun(at("2027-01-01T01:00:00"));
+        world.begun(at("2027-01-01T03:00:00"));
+        assert_eq!(world.state().latest.unwrap().node, "b");
+        (world, at("2027-01-02T04:00:00"))
+    }
+
+    /// Node a is connected, and has never run the ward. The run on b has ended well.
+    fn hosts_of_backup(is_b_connected: bool, led_for_seconds: u64) -> Vec<Host> {
+        let node = |name: &str, attending| v1::Node {
+            info: Some(v1::NodeInfo { name: name.into(), ..Default::default() }),
+            attending,
+            ..Default::default()
+        };
+        let fleet = v1::Fleet { nodes: vec![node("b", is_b_connected)], ..Default::default() };
+        let mut hosts = ward_runs::hosts(&fleet, "backup", std::time::Duration::from_secs(led_for_seconds));
+        hosts.push(Host { node: "a".into(), ..Host::default() });
+        if is_b_connected {
+            hosts.push(Host { node: "b".into(), incarnation: 1, ..Host::default() });
+        }
+        hosts
+    }
+
+    #[test]
+    fn a_new_supervisor_waits_for_the_node_of_the_last_run_before_it_skips_the_next() {
+        let (mut world, now) = nightly_ward_after_a_downtime();
+        world.plan.hosts = hosts_of_backup(false, 0);
+        world.begun(now);
+        assert_eq!((world.state().skipped, world.state().problem.as_str()), (0, ""));
+
+        world.plan.hosts = hosts_of_backup(true, 2);
+        world.begun(now);
+        let run = world.state().latest.unwrap();
+        assert_eq!((run.node.as_str(), date(run.scheduled_at)), ("b", Some(at("2027-01-02T03:00:00"))));
+    }
+
+    #[test]
+    fn a_node_that_does_not_come_back_to_a_new_supervisor_is_named() {
+        let (mut world, now) = nightly_ward_after_a_downtime();
+        world.plan.hosts = hosts_of_backup(false, 15);
+        world.begun(now);
+        assert_eq!(world.state().skipped, 1);
+        assert!(world.state().problem.ends_with("wardkeep node remove b"));
     }
 
     #[test]

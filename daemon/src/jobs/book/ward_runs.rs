@@ -2,12 +2,17 @@
 //!
 //! A run is stored before its ward is started, with the incarnation that it follows. So no supervisor starts it twice.
 
+use std::time::Duration;
+
 use wardkeep_proto::v1::{self, JobState, ScheduleState, ScheduledRun, WardState};
 use wardkeep_report::{
     names::{name_of, short_name},
     releases::is_reachable,
     services::runs_on_demand,
 };
+
+/// A node connects to a new supervisor within 2 s. That of `up` may first have to adopt many programs.
+const NODES_CONNECT_WITHIN: Duration = Duration::from_secs(15);
 
 /// What a schedule has to know of a node that has its ward, or may have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,6 +28,8 @@ pub(crate) struct Host {
 /// How the ward is on its node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Seen {
+    /// The supervisor has just started, and the node has yet to connect.
+    Awaited,
     /// The node does not answer.
     Unknown,
     /// It has yet to run, or has ended well.
@@ -49,12 +56,13 @@ fn seen(ward: &v1::Ward) -> Seen {
     }
 }
 
-/// The nodes that have this ward, and those that do not answer.
-pub(crate) fn hosts(fleet: &v1::Fleet, name: &str) -> Vec<Host> {
+/// The nodes that have this ward, and those that do not answer. The supervisor has led for `led_for`.
+pub(crate) fn hosts(fleet: &v1::Fleet, name: &str, led_for: Duration) -> Vec<Host> {
     let host = |node: &v1::Node| {
         let info = node.info.as_ref()?;
         if !is_reachable(fleet, name_of(node)) {
-            return Some(Host { node: info.name.clone(), ward: Seen::Unknown, ..Host::default() });
+            let ward = if led_for < NODES_CONNECT_WITHIN { Seen::Awaited } else { Seen::Unknown };
+            return Some(Host { node: info.name.clone(), ward, ..Host::default() });
         }
         let ward = fleet.wards.iter().find(|it| it.node == info.name && short_name(it) == name)?;
         Some(Host {
@@ -77,6 +85,12 @@ fn fail(run: &mut ScheduledRun, why: &str) {
     run.error = format!("{why:.200}");
 }
 
+/// Whether it is too early to say what has become of the latest run, and whether its node can take the next.
+pub(super) fn awaits_node(state: &ScheduleState, hosts: &[Host]) -> bool {
+    let last_node = state.latest.as_ref().map(|run| &run.node);
+    hosts.iter().any(|it| Some(&it.node) == last_node && it.ward == Seen::Awaited)
+}
+
 /// Notes what has become of the latest run.
 pub(super) fn update(state: &mut ScheduleState, hosts: &[Host]) {
     let Some(run) = &mut state.latest else { return };
@@ -95,7 +109,7 @@ pub(super) fn update(state: &mut ScheduleState, hosts: &[Host]) {
 
     match host {
         None => fail(run, "its node has stopped, or no longer has the ward"),
-        Some(Host { ward: Seen::Unknown, .. }) => {}
+        Some(Host { ward: Seen::Awaited | Seen::Unknown, .. }) => {}
         Some(host) if host.boot_id != run.boot_id => fail(run, "its node has restarted before it had ended"),
         Some(Host { ward: Seen::Held | Seen::Unfit, .. }) => run.set_state(JobState::Cancelled),
         Some(host) if host.incarnation <= run.after_incarnation => {}
