@@ -160,17 +160,17 @@ class Machine:
 
 
 def visit(machine, port=8080, host="shop", body=None, cookie=None):
-    """Returns the status or the name of the failure, who has answered, and a new cookie if there is one."""
+    """Returns the status or the name of the failure, who has answered or why nobody has, and a new cookie if there is one."""
     headers = {"Host": host} | ({"Cookie": cookie} if cookie else {})
     try:
         connection = http.client.HTTPConnection(machine.address, port, timeout=PATIENCE_SECONDS)
         with contextlib.closing(connection):
             connection.request("GET" if body is None else "POST", "/", body, headers)
             reply = connection.getresponse()
-            reply.read()
+            text = reply.read().decode()
     except (OSError, http.client.HTTPException) as failure:
         return type(failure).__name__, "", None
-    return reply.status, reply.getheader("X-By", ""), reply.getheader("Set-Cookie", "").partition(";")[0] or None
+    return reply.status, reply.getheader("X-By", text), reply.getheader("Set-Cookie", "").partition(";")[0] or None
 
 
 def check_says(text, part):

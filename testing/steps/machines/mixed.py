@@ -41,8 +41,10 @@ def calls_reach(entrance, names):
 
 def no_request_fails(*entrances):
     for entrance in entrances:
-        statuses = {visit(entrance)[0] for _ in range(20)}
-        assert statuses == {200}, f"at {entrance.name}: {statuses}"
+        for _ in range(20):
+            status, why, _ = visit(entrance)
+            log = "proxy" if "proxy" in entrance.units else "up"
+            assert status == 200, f"at {entrance.name}: {status} {why}\n{entrance.log(log)[-10_000:]}"
 
 
 def set_up(a, b, old_node, old_proxy):
