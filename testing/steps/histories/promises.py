@@ -19,6 +19,8 @@ HARM_SECONDS = 30
 AFTERMATH_SECONDS = 20
 # A copy takes calls so long after it has opened its port.
 READY_SECONDS = 3
+# The first one after a start of `up` can take longer. Histories start side by side, and a node then gets little CPU.
+FIRST_READY_SECONDS = 10
 # On a busy machine, a new process can run for so long before a guard has taken it over.
 GUARD_SECONDS = 0.3
 # Ten times as long as a read usually takes.
@@ -103,13 +105,20 @@ class Promises:
                 return True
         return project == "shop" and overlaps(self.web_stopped + self.web_flawed + self.unsettled, began, ended)
 
+    def is_starting(self, at):
+        """Whether `up` has just started, and web neither has answered since nor has had the time to."""
+        ends = [ended for began, ended in self.outages() if began <= at and at - AFTERMATH_SECONDS <= ended]
+        if not ends:
+            return False
+        answered = [it for it in self.requests if it.project == "shop" and it.outcome == "answered"]
+        has_answered = any(max(ends) < it.ended < at for it in answered)
+        patience = READY_SECONDS if has_answered else FIRST_READY_SECONDS
+        return not any(copy.ready + patience < at < copy.ended for copy in self.processes.of("shop", "web"))
+
     def may_fail(self, is_safe, began, ended):
-        if self.is_closed("shop", began, ended):
+        if self.is_closed("shop", began, ended) or self.is_starting(began):
             return True
         copies = self.processes.of("shop", "web")
-        has_just_started = overlaps(self.outages(), began - AFTERMATH_SECONDS, began)
-        if has_just_started and not any(copy.ready + READY_SECONDS < began < copy.ended for copy in copies):
-            return True
         if not overlaps(self.web_troubles, began - AFTERMATH_SECONDS, ended):
             return False
         return not is_safe or not any(copy.is_healthy(began - READY_SECONDS, ended) for copy in copies)
@@ -321,13 +330,21 @@ class Promises:
                 yield "`status` cannot tell", look.began, f"exit {look.exit}: {look.error}"
             if not overlaps(causes, look.began - AFTERMATH_SECONDS, look.ended):
                 for kind, subject in alarms.keys() - known:
-                    yield f"a false alarm of the kind {kind}", look.began, alarms[kind, subject]
+                    detail = f"{alarms[kind, subject]}; {self.reads_before(look)}"
+                    yield f"a false alarm of the kind {kind}", look.began, detail
             # An alarm can come back after a restart, with the cause that it had.
             known |= alarms.keys()
 
         last = self.history.last_look
         if last.exit:
             yield "an alarm stays after everything was put right", last.began, last.says()
+
+    def reads_before(self, look):
+        reads = [it for it in self.requests if it.project == "shop" and it.kind in ("read", "impatient read")]
+        reads = [it for it in reads if look.began - AFTERMATH_SECONDS < it.ended < look.ended]
+        slow = sum(it.ended - it.began > SLOW_SECONDS for it in reads)
+        lost = sum(it.outcome != "answered" for it in reads)
+        return f"of the last {len(reads)} reads, {slow} were slow and {lost} were lost"
 
     def records_agree(self):
         shop = self.history.shop
