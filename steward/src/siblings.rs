@@ -356,14 +356,25 @@ impl<K: Clone + Ord> Siblings<K> {
         match self.compare(symptom, methods) {
             Finding::Shared => self.shared_at = Some(now),
             Finding::Worse(evidence, g) if evidence.own.0 as f64 >= SUSPICION.0 && g >= SUSPICION.1 => {
-                if self.trials.contains_key(member)
-                    || self.trials.len() < (self.members.len() / 2).min(MAX_SUSPECTS)
-                {
+                if self.trials.contains_key(member) || self.make_room_for_suspect(symptom) {
                     self.trials.insert(member.clone(), Trial::new(now, evidence, false));
                 }
             }
             Finding::Worse(..) | Finding::Nothing => {}
         }
+    }
+
+    /// At most half of the members are suspects. One that is only slow gives way to one that fails: it still answers.
+    fn make_room_for_suspect(&mut self, symptom: Symptom) -> bool {
+        if self.trials.len() < (self.members.len() / 2).min(MAX_SUSPECTS) {
+            return true;
+        }
+        if symptom != Symptom::Failures {
+            return false;
+        }
+        let slow = self.trials.iter().filter(|(_, trial)| trial.evidence.symptom == Symptom::Slowness);
+        let least_proven = slow.min_by_key(|(_, trial)| trial.is_convicted).map(|(member, _)| member.clone());
+        least_proven.is_some_and(|member| self.trials.remove(&member).is_some())
     }
 
     /// The rule. For each method, it gets the calls of a member and those of each sibling.

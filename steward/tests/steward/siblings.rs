@@ -1,6 +1,6 @@
 //! The rule for results, in simulated pools: how fast it finds a broken sibling, and that it convicts no healthy one.
 
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 
 use wardkeep_steward::{Siblings, Standing};
 
@@ -190,7 +190,7 @@ fn a_broken_sibling_is_found_and_never_another() {
 }
 
 /// Ten calls a second to each of four members for this many seconds, of which those in `broken` fail all.
-fn calls(siblings: &mut Siblings<usize>, seconds: std::ops::Range<u64>, broken: &[usize]) {
+fn calls(siblings: &mut Siblings<usize>, seconds: Range<u64>, broken: &[usize]) {
     for second in seconds.map(Duration::from_secs) {
         (0..4).for_each(|member| {
             siblings.called(second, &member, "/s/Get", 10, if broken.contains(&member) { 10 } else { 0 })
@@ -262,6 +262,41 @@ fn slow_calls_convict_only_if_they_have_begun_after_the_suspicion() {
 
     let of_old_polls = standing_after_slow_calls(|second| Duration::from_secs(second - 55));
     assert!(matches!(of_old_polls, Standing::Suspected(_)), "{of_old_polls:?}");
+}
+
+/// Each member gets ten calls a second. One is slow, and one may fail.
+fn calls_with(siblings: &mut Siblings<usize>, members: usize, tenths: Range<u64>, failing: Option<usize>) {
+    for now in tenths.map(|tenth| Duration::from_millis(100 * tenth)) {
+        for member in 0..members {
+            let has_failed = failing == Some(member);
+            siblings.called(now, &member, METHODS[0], 1, has_failed.into());
+            let is_slow = member == 0 && now >= Duration::from_secs(10);
+            if !has_failed {
+                let took = Duration::from_millis(if is_slow { 90 } else { 5 });
+                siblings.timed(now, &member, METHODS[0], took, true);
+            }
+        }
+        siblings.judge(now);
+    }
+}
+
+#[test]
+fn a_member_that_fails_takes_the_place_of_a_slow_one_only_if_there_is_no_other() {
+    // The slow one is a suspect after 12 s, and convicted after 30 s.
+    for (members, onset, expected) in
+        [(2, 120, vec![1]), (3, 120, vec![1]), (3, 300, vec![1]), (4, 120, vec![0, 1])]
+    {
+        let mut siblings = Siblings::default();
+        calls_with(&mut siblings, members, 0..onset, None);
+        assert_eq!(Vec::from_iter(siblings.suspects().copied()), [0]);
+        assert_eq!(matches!(siblings.standing(&0), Standing::Convicted(_)), onset == 300);
+
+        calls_with(&mut siblings, members, onset..onset + 5, Some(1));
+        assert_eq!(Vec::from_iter(siblings.suspects().copied()), expected, "{members} members, at {onset}");
+        // The slow one does not take the place back.
+        calls_with(&mut siblings, members, onset + 5..onset + 70, Some(1));
+        assert!(matches!(siblings.standing(&1), Standing::Convicted(_)));
+    }
 }
 
 #[test]
