@@ -126,7 +126,8 @@ class Folder:
             replace(self.cwd / "wardkeep.toml", self.file())
 
     def write_secret(self, number):
-        replace(self.root / "app.env", f"SECRET={number}\n")
+        with self.editor:
+            replace(self.root / "app.env", f"SECRET={number}\n")
 
     def install(self, number, flaw):
         source = (HERE / "program.py").read_text()
