@@ -33,6 +33,10 @@ impl PartOfUp {
         Self { started: Instant::now(), own_node, directory, stop_waits_for }
     }
 
+    pub(crate) fn own_node(&self) -> &str {
+        &self.own_node
+    }
+
     /// Empty unless `up` shuts down.
     pub(crate) fn stop_waits_for(&self) -> String {
         self.stop_waits_for.borrow().clone()

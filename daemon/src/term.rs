@@ -219,6 +219,7 @@ impl Term {
             epoch,
             launchers: Launchers::new(config.launches.clone(), containers),
             config,
+            own_node: lasting.up.as_ref().map(|up| up.own_node().to_owned()),
             file: lasting.file.clone(),
             open_to: lasting.open_to,
             error_buffer: error_buffer.clone(),

@@ -46,6 +46,8 @@ pub struct Steward {
     /// Set when most nodes fell silent together. All nodes may then be silent for twice as long.
     pub(crate) patience_doubled: bool,
     pub(crate) nodes: BTreeMap<NodeName, Node>,
+    /// The node in the same process as the steward.
+    pub(crate) own_node: Option<NodeName>,
     pub(crate) wards: Table,
     pub(crate) groups: BTreeMap<Arc<str>, Group>,
     pub(crate) budget: Budget,
@@ -91,6 +93,7 @@ impl Steward {
             time_away: Duration::ZERO,
             patience_doubled: false,
             nodes: BTreeMap::new(),
+            own_node: None,
             wards: Table::default(),
             groups: BTreeMap::new(),
             budget: Budget::new(&config),

@@ -58,8 +58,8 @@ pub struct SupervisorFile {
     #[serde(with = "duration")]
     #[schemars(schema_with = "value_schemas::duration")]
     pub pulse_interval: Option<Duration>,
-    /// After this much silence, a node always counts as unreachable. At least twice `pulse_interval`.
-    /// Default: `"2s 500ms"`.
+    /// After this much silence, a node counts as unreachable. That of `up` has `relaunch_after`. At least twice
+    /// `pulse_interval`. Default: `"2s 500ms"`.
     #[serde(with = "duration")]
     #[schemars(schema_with = "value_schemas::duration")]
     pub silence_ceiling: Option<Duration>,

@@ -109,6 +109,7 @@ impl Fleet {
         let (memory, retries) = recall_with_retries(&state, began, REMEMBERED);
         let mut steward = Steward::new(settings.config.steward)
             .with_retries()
+            .with_own_node(settings.own_node.as_deref().map(Into::into))
             .with_groups(settings.config.groups.clone())
             .with_memory(memory);
         retries.into_iter().for_each(|(of, retry)| steward.expect_retry(of, retry));

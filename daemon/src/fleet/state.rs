@@ -30,6 +30,8 @@ pub(crate) struct Settings {
     /// What operators configured, as it was last applied.
     pub(crate) config: SupervisorConfig,
     pub(crate) launchers: Launchers,
+    /// The node in the same process, under `up`.
+    pub(crate) own_node: Option<String>,
     /// The supervisor's configuration file, if it has one.
     pub(crate) file: Option<ConfigFile>,
     /// Who else may change things, apart from root and the supervisor's own user, in words. Empty: nobody.

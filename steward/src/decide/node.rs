@@ -225,7 +225,7 @@ impl Steward {
         } else if node.is_awaited() && active_now >= self.awaited_until(node) {
             let reason = format!("it has not connected for {}", seconds(self.config.relaunch_after));
             self.judge_node(name, Verdict::Unreachable, Cause::because(reason));
-        } else if node.is_expected() && active_now >= self.silence_ends(node) {
+        } else if node.is_expected() && active_now >= self.silence_ends(name, node) {
             self.judge_silence(name, active_now);
         }
         self.wake_launch(name, active_now);
@@ -258,6 +258,15 @@ impl Steward {
         self.judge_node(name, Verdict::Unreachable, Cause::because(reason));
     }
 
+    /// Names the node that runs in the same process as the steward, if there is one. That cannot be cut off, frozen or
+    /// killed alone, so a short silence only means that it is busy. It counts as unreachable after
+    /// [`relaunch_after`](crate::Config::relaunch_after).
+    #[must_use]
+    pub fn with_own_node(mut self, name: Option<NodeName>) -> Self {
+        self.own_node = name;
+        self
+    }
+
     /// When (active) the silence of a node makes it suspected.
     fn suspicion_begins(&self, node: &Node) -> Time {
         let patience = node.detector.patience(&self.config, self.deviations);
@@ -266,8 +275,11 @@ impl Steward {
     }
 
     /// When (active) the silence of a node makes it unreachable.
-    fn silence_ends(&self, node: &Node) -> Time {
-        let patience = node.detector.patience(&self.config, self.deviations);
+    fn silence_ends(&self, name: &NodeName, node: &Node) -> Time {
+        let mut patience = node.detector.patience(&self.config, self.deviations);
+        if self.own_node.as_ref() == Some(name) {
+            patience = patience.max(self.config.relaunch_after);
+        }
         node.heard_active.saturating_add(patience.saturating_mul(1 + u32::from(self.patience_doubled)))
     }
 
@@ -300,7 +312,7 @@ impl Steward {
             Some(_) => node.back_by().map(|by| self.to_real(by)).or(forgotten),
             None if node.is_awaited() => Some(self.to_real(self.awaited_until(node))),
             None if !node.is_expected() => None,
-            None if node.suspected => Some(self.to_real(self.silence_ends(node))),
+            None if node.suspected => Some(self.to_real(self.silence_ends(name, node))),
             None => Some(self.to_real(self.suspicion_begins(node))),
         };
         silence.into_iter().chain(launch).min()

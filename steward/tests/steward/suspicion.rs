@@ -53,6 +53,17 @@ fn wait(steward: &mut Steward, until: Duration) -> (Option<Duration>, Option<Dur
 }
 
 #[test]
+fn only_the_node_in_the_same_process_may_be_silent_for_many_seconds() {
+    for (own_node, patience) in [("n", MS * 15_000), ("other", MS * 1_500)] {
+        let mut steward = fleet(WardSpec::new("w")).with_own_node(Some(own_node.into()));
+        let last = steady(&mut steward);
+        let (suspected, judged) = wait(&mut steward, last + MS * 60_000);
+        assert!(suspected.unwrap() < last + MS * 1_500);
+        assert_eq!(judged, Some(last + patience), "{own_node}");
+    }
+}
+
+#[test]
 fn a_node_that_misses_its_report_is_suspected_at_once_and_judged_much_later() {
     let mut steward = fleet(WardSpec::new("w"));
     let last = steady(&mut steward);
