@@ -50,6 +50,7 @@ class Promises:
         self.rounds = history.rounds
         self.processes = history.processes
         self.requests = sorted(history.callers.requests, key=lambda request: request.began)
+        self.reads = [it for it in self.requests if it.project == "shop" and it.kind in ("read", "impatient read")]
         self.looks = sorted(history.callers.looks, key=lambda look: look.began)
         self.folders = {folder.name: folder for folder in (history.shop, history.blog) if folder}
 
@@ -106,7 +107,7 @@ class Promises:
         return project == "shop" and overlaps(self.web_stopped + self.web_flawed + self.unsettled, began, ended)
 
     def is_starting(self, at):
-        """Whether `up` has just started, and web neither has answered since nor has had the time to."""
+        """Whether `up` has just started, and no copy of web has been ready for long enough."""
         ends = [ended for began, ended in self.outages() if began <= at and at - AFTERMATH_SECONDS <= ended]
         if not ends:
             return False
@@ -260,13 +261,11 @@ class Promises:
     # 4. True
 
     def harm_is_told(self):
-        visits = [it for it in self.requests if it.project == "shop" and it.kind in ("read", "impatient read")]
-
         done = [it for played in self.rounds for it in played.done]
         starts = self.outages() + [(it.began, it.ended) for it in done if it.step.kind in ("upgrade", "apply")]
 
         def is_harmful(since):
-            outcomes = [it.outcome for it in visits if since <= it.ended < since + 5]
+            outcomes = [it.outcome for it in self.reads if since <= it.ended < since + 5]
             return outcomes and outcomes.count("answered") <= len(outcomes) / 2
 
         for look in self.looks:
@@ -340,8 +339,7 @@ class Promises:
             yield "an alarm stays after everything was put right", last.began, last.says()
 
     def reads_before(self, look):
-        reads = [it for it in self.requests if it.project == "shop" and it.kind in ("read", "impatient read")]
-        reads = [it for it in reads if look.began - AFTERMATH_SECONDS < it.ended < look.ended]
+        reads = [it for it in self.reads if look.began - AFTERMATH_SECONDS < it.ended < look.ended]
         slow = sum(it.ended - it.began > SLOW_SECONDS for it in reads)
         lost = sum(it.outcome != "answered" for it in reads)
         return f"of the last {len(reads)} reads, {slow} were slow and {lost} were lost"
