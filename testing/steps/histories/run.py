@@ -167,7 +167,7 @@ def main():
     parser.add_argument("wardkeep", type=os.path.abspath)
     parser.add_argument("--seed", type=int, default=0, help="the first seed")
     parser.add_argument("--count", type=int, default=1, help="how many histories to play")
-    parser.add_argument("--jobs", type=int, default=4 * os.cpu_count(), help="how many to play at once")
+    parser.add_argument("--jobs", type=int, default=2 * os.cpu_count(), help="how many to play at once")
     parser.add_argument("--only", type=lambda text: [int(it) for it in text.split(",") if it], help="numbers of steps")
     parser.add_argument("--shrink", action="store_true", help="cut a failing history down to the steps that matter")
     parser.add_argument("--no-known", action="store_true", help="fail for known faults, too")
