@@ -3,9 +3,9 @@
 #     docker build -t wardkeep .                                     the supervisor and the command
 #     docker build -t wardkeep-code-search --target code-search .    a node of the quickstart
 #
-# The builder needs Debian 12 with a current Rust, a C compiler and the static library of glibc.
-# rust:1-bookworm has all of them.
-FROM rust:1-bookworm AS build
+# The builder needs Debian 12 with Rust 1.100, a C compiler and the static library of glibc.
+# rust:1.100-bookworm has all of them.
+FROM rust:1.100-bookworm AS build
 # The commit that `wardkeep --version` shows: --build-arg WARDKEEP_COMMIT=$(git rev-parse HEAD)
 ARG WARDKEEP_COMMIT
 WORKDIR /build

@@ -23,8 +23,6 @@ readonly PACKAGES_OF_RELEASE=(
   qemu-aarch64-static:qemu-user-static /usr/share/ca-certificates/mozilla:ca-certificates
 )
 readonly CACHE=${XDG_CACHE_HOME:-$HOME/.cache}/wardkeep-ci
-OLDEST_RUST=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-readonly OLDEST_RUST
 
 # Installs what several steps need: install_tools FULL, where FULL is true or false
 install_tools() {
@@ -114,32 +112,12 @@ helm_program() {
   conda_tool helm kubernetes-helm 4.2.0
 }
 
-# Prints a folder with cargo and rustc that can compile for a target, and installs them first if needed: rust_for TARGET
-rust_for() {
-  local conda=$CACHE/rust-std-$1-1.94
-  if [[ -x $conda/bin/rustc ]]; then
-    echo "$conda/bin"
-  elif [[ -d $(rustc --print target-libdir --target "$1") ]] || RUSTUP_MAX_RETRIES=0 rustup target add "$1" &>/dev/null; then
-    dirname "$(command -v cargo)"
-  elif from_conda "rust-std-$1" 1.94 rust=1.94; then
-    echo "$conda/bin"
-  else
-    echo "Rust cannot compile for $1; run \`rustup target add $1\`" >&2
-    return 1
-  fi
+# Lets the toolchain compile for a target: add_target TARGET
+add_target() {
+  [[ -d $(rustc --print target-libdir --target "$1") ]] || RUSTUP_MAX_RETRIES=0 rustup target add "$1"
 }
 
-# It must read the rustdoc JSON of your toolchain. This version reads that of Rust 1.95.
+# It must read the rustdoc JSON of your toolchain.
 cargo_semver_checks() {
-  tool cargo-semver-checks 0.51.0
-}
-
-# Prints the folder with cargo and rustc of the oldest Rust that we support, and installs it first if needed.
-oldest_rust() {
-  if [[ -x $CACHE/rust-$OLDEST_RUST/bin/rustc ]] || from_conda rust "$OLDEST_RUST"; then
-    echo "$CACHE/rust-$OLDEST_RUST/bin"
-  else
-    rustup toolchain install --profile minimal --no-self-update "$OLDEST_RUST" >&2 || return
-    dirname "$(rustup which --toolchain "$OLDEST_RUST" rustc)"
-  fi
+  tool cargo-semver-checks 0.52.0
 }

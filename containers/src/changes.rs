@@ -12,7 +12,8 @@ use bollard::{
     errors::Error,
     models::{ContainerCreateBody, NetworkConnectRequest, NetworkingConfig},
     query_parameters::{
-        CreateContainerOptions, LogsOptions, RemoveContainerOptions, RenameContainerOptions, StatsOptions,
+        CreateContainerOptions, InspectImageOptions, LogsOptions, RemoveContainerOptions,
+        RenameContainerOptions, StatsOptions,
     },
 };
 use chrono::{DateTime, Utc};
@@ -130,7 +131,7 @@ impl Compose {
         }
         match (&restarted, further_stops()) {
             // Somebody has sent a stop signal, too, and not for a restart.
-            (Ok(()), 1..) => docker.stop_container(id, None).await?,
+            (Ok(()), 1..) => _ = docker.stop_container(id, None).await?,
             (Err(_), 1) => {
                 self.project.lock().containers.get_mut(id).into_iter().for_each(Known::note_failed_start)
             }
@@ -228,7 +229,11 @@ impl Compose {
     async fn create(&self, settings: Settings, tag: &str, image: &str) -> Result<String, Error> {
         let Settings { name, body, mut networks } = settings;
         // `compose ps` shows what is named here.
-        let is_tagged = self.docker.inspect_image(tag).await.is_ok_and(|it| it.id.as_deref() == Some(image));
+        let is_tagged = self
+            .docker
+            .inspect_image(tag, None::<InspectImageOptions>)
+            .await
+            .is_ok_and(|it| it.id.as_deref() == Some(image));
         // Engines before 25 take only one network at first.
         let first =
             body.host_config.as_ref().and_then(|host| networks.remove_entry(host.network_mode.as_ref()?));
@@ -261,7 +266,7 @@ impl Compose {
 
     async fn start_or_remove(&self, id: &str) -> Result<(), Error> {
         let docker = self.docker.clone().with_timeout(6 * REQUEST_TIMEOUT);
-        self.remove_if_failed(id, docker.start_container(id, None).await).await
+        self.remove_if_failed(id, docker.start_container(id, None).await.map(drop)).await
     }
 
     async fn remove_if_failed(&self, id: &str, outcome: Result<(), Error>) -> Result<(), Error> {

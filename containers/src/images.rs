@@ -14,7 +14,7 @@ use std::{
 use bollard::{
     errors::Error,
     models::{ImageConfig, ImageManifestSummary, ImageManifestSummaryKindEnum},
-    query_parameters::{ListImagesOptions, RemoveImageOptions, TagImageOptions},
+    query_parameters::{InspectImageOptions, ListImagesOptions, RemoveImageOptions, TagImageOptions},
 };
 use chrono::Utc;
 use tokio::time::timeout;
@@ -62,7 +62,7 @@ impl Compose {
             self.docker.list_images(Some(ListImagesOptions { all: true, ..Default::default() })).await?;
         let (tags, mut tagged) = (self.project.lock().tags(), BTreeMap::new());
         for tag in tags {
-            let id = match self.docker.inspect_image(&tag).await {
+            let id = match self.docker.inspect_image(&tag, None::<InspectImageOptions>).await {
                 Err(error) if is_absent(&error) => None,
                 answer => answer?.id,
             };
@@ -76,7 +76,7 @@ impl Compose {
     }
 
     pub(super) async fn defaults_of(&self, image: &str) -> Result<ImageConfig, Error> {
-        Ok(self.docker.inspect_image(image).await?.config.unwrap_or_default())
+        Ok(self.docker.inspect_image(image, None::<InspectImageOptions>).await?.config.unwrap_or_default())
     }
 
     /// What the Compose that has made `old` calls the image with this ID. From 5.4 on, that is its manifest if the store has those.

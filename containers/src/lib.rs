@@ -97,8 +97,8 @@ fn is_absent(error: &Error) -> bool {
     matches!(error, Error::DockerResponseServerError { status_code: 404, .. })
 }
 
-fn unless_absent(answer: Result<(), Error>) -> Result<(), Error> {
-    answer.or_else(|error| if is_absent(&error) { Ok(()) } else { Err(error) })
+fn unless_absent<T>(answer: Result<T, Error>) -> Result<(), Error> {
+    answer.map(drop).or_else(|error| if is_absent(&error) { Ok(()) } else { Err(error) })
 }
 
 impl Compose {

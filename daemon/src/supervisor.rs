@@ -22,6 +22,10 @@ use tokio_util::sync::CancellationToken;
 use tonic::codec::CompressionEncoding::Gzip;
 use tower::service_fn;
 use wardkeep_config::launch::check_shared;
+pub use wardkeep_config::{
+    file::SupervisorConfig,
+    launch::{COMMAND_TIMEOUT, Launch, LaunchKind, SOCKET},
+};
 use wardkeep_console::web;
 use wardkeep_proto::{
     Error,
@@ -55,12 +59,7 @@ use crate::{
     supervisor::builder::Http,
     term::{Lasting, Term, task_failed},
 };
-
 pub use crate::{error::SupervisorError, shared_store::SharedStore, supervisor::builder::SupervisorBuilder};
-pub use wardkeep_config::{
-    file::SupervisorConfig,
-    launch::{COMMAND_TIMEOUT, Launch, LaunchKind, SOCKET},
-};
 
 /// The successor cannot start before, and a node that is frozen never closes its connection.
 const LAST_CALLS_AT_UPGRADE: Duration = Duration::from_secs(1);
@@ -353,7 +352,7 @@ async fn show_role(
         tokio::select! {
             Ok(()) = role.changed() => {}
             Some(Ok(())) = OptionFuture::from(leadership.as_mut().map(watch::Receiver::changed)) => {}
-            else => return std::future::pending().await,
+            else => std::future::pending::<!>().await,
         }
     }
 }

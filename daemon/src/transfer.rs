@@ -9,13 +9,13 @@ use std::{
 };
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use rusqlite::{ToSql, params, types::Value};
+use rusqlite::types::Value;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use crate::{
     database::{
-        Database, placeholders,
+        Database, Param, params, placeholders,
         postgres::{
             driver::Address,
             transactions::{Postgres, User},
@@ -265,7 +265,7 @@ impl Stores {
     fn insert(&mut self, table: &Table, cells: Vec<Cell>) -> Result<(), StoreError> {
         let values = cells.into_iter().map(Cell::into_value).collect::<Result<Vec<_>, _>>()?;
         let (columns, places) = (table.columns.join(", "), placeholders(values.len()));
-        let values: Vec<_> = values.iter().map(|value| value as &dyn ToSql).collect();
+        let values: Vec<_> = values.iter().map(|value| value as &dyn Param).collect();
         self.of(table).execute(&format!("INSERT INTO {} ({columns}) VALUES ({places})", table.name), &values)
     }
 }

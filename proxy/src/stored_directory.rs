@@ -43,13 +43,13 @@ fn read_file(path: &Path) -> DirectoryView {
 
 /// Writes each change, until it is dropped.
 pub(super) async fn keep(path: Option<PathBuf>, channel: &Replicated) -> Infallible {
-    let Some(path) = path else { return pending().await };
+    let Some(path) = path else { pending::<!>().await };
     let mut views = channel.directory_to_store();
     let mut stored = DirectoryView::default();
     let mut has_warned = false;
     loop {
         let Ok(view) = views.wait_for(|view| *view != stored).await.map(|view| view.clone()) else {
-            return pending().await;
+            pending::<!>().await;
         };
         let (to, bytes) = (path.clone(), checksum::encode(&view));
         match spawn_blocking(move || write(&to, &bytes)).await.unwrap_or_else(|panic| Err(panic.into())) {

@@ -42,8 +42,10 @@ pub struct Details {
 impl Details {
     /// Reads a certificate in DER. `None` if it is not one.
     pub fn of(der: &[u8]) -> Option<Self> {
-        let certificate = Certificate::from_der(der).ok()?.tbs_certificate;
-        let names = certificate.get::<SubjectAltName>().ok()?.map(|(_, names)| names.0).unwrap_or_default();
+        let certificate = Certificate::from_der(der).ok()?;
+        let certificate = certificate.tbs_certificate();
+        let names =
+            certificate.get_extension::<SubjectAltName>().ok()?.map(|(_, names)| names.0).unwrap_or_default();
         let mut uris = names.iter().filter_map(|name| match name {
             GeneralName::UniformResourceIdentifier(uri) => Some(uri.as_str()),
             _ => None,
@@ -55,16 +57,16 @@ impl Details {
                     .to_owned()),
             };
         let unit_of_up = format!("OU={UNIT_OF_UP}");
-        let is_up = certificate.subject.0.iter().any(|part| part.to_string() == unit_of_up);
-        let key = &certificate.subject_public_key_info;
+        let is_up = certificate.subject().iter_rdn().any(|part| part.to_string() == unit_of_up);
+        let key = certificate.subject_public_key_info();
         Some(Self {
             identity: identity.map(|it: Identity| it.with_up(is_up)),
             hosts: names.iter().filter_map(host).collect(),
-            from: certificate.validity.not_before.to_system_time(),
-            until: certificate.validity.not_after.to_system_time(),
+            from: certificate.validity().not_before.to_system_time(),
+            until: certificate.validity().not_after.to_system_time(),
             key: hash(&key.to_der().ok()?),
             public_key: key.subject_public_key.raw_bytes().to_vec(),
-            issuer: certificate.issuer.to_string(),
+            issuer: certificate.issuer().to_string(),
         })
     }
 

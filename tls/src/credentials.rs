@@ -413,7 +413,7 @@ impl Tls for Credentials {
         let this = self.clone();
         Box::pin(async move {
             if let Some(supervisor) = supervisor {
-                return this.renew_over(&supervisor).await;
+                this.renew_over(&supervisor).await;
             }
             let _only_one = this.0.renewing.lock().await;
             match this.channel_to_joined() {

@@ -306,7 +306,7 @@ impl Subchannel {
     pub(crate) async fn look_for_worker(self: &Arc<Self>) -> Infallible {
         // A node counts its workers itself, and a channel of the user may lead to any number of servers.
         if self.is_node() || self.custom.is_some() {
-            return pending().await;
+            pending::<!>().await;
         }
         let now = || self.wiring.since_created(Instant::now());
         let check_after = || self.health.lock().occupancy.check_after(now());

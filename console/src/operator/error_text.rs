@@ -76,6 +76,7 @@ pub(crate) fn lines(activity: &Activity) -> Vec<String> {
     } else {
         stack.take(8).collect()
     };
+    // Stacks that earlier releases stored have these.
     shown.into_iter().map(|name| one_line(name).replace("::{{closure}}", "")).collect()
 }
 

@@ -3,18 +3,14 @@
 //! The history and the jobs have the same tables in both, and write the SQL that both understand. Parameters are `?1`,
 //! `?2` and so on. Values have SQLite's five types.
 
+mod parameters;
 pub(crate) mod postgres;
 pub(crate) mod sqlite;
 
-use rusqlite::{
-    ToSql,
-    types::{FromSql, Type, Value},
-};
+use rusqlite::types::{FromSql, Type, Value};
 
+pub(crate) use self::parameters::{Param, Params, params};
 use crate::error::StoreError;
-
-/// The parameters of a statement. `rusqlite::params!` makes them.
-pub(crate) type Params<'a> = &'a [&'a dyn ToSql];
 
 /// A statement that is run for many rows.
 pub(crate) struct Bulk {
@@ -59,7 +55,7 @@ pub(crate) trait Database: Send {
     fn query_all(&mut self, bulk: &Bulk, rows: Vec<Values>) -> Result<Vec<Row>, StoreError> {
         let mut found = Vec::new();
         for row in &rows {
-            let params: Vec<_> = row.iter().map(|value| value as &dyn ToSql).collect();
+            let params: Vec<_> = row.iter().map(|value| value as &dyn Param).collect();
             found.append(&mut self.query(bulk.one, &params)?);
         }
         Ok(found)

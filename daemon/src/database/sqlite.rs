@@ -227,7 +227,7 @@ impl Database for Sqlite {
 
     fn execute(&mut self, sql: &str, params: Params<'_>) -> Result<(), StoreError> {
         self.check_transaction()?;
-        self.db.prepare_cached(sql)?.execute(params)?;
+        self.db.prepare_cached(sql)?.execute(bound(params))?;
         Ok(())
     }
 
@@ -235,7 +235,7 @@ impl Database for Sqlite {
         self.check_transaction()?;
         let mut statement = self.db.prepare_cached(sql)?;
         let columns = statement.column_count();
-        let rows = statement.query_map(params, |row| (0..columns).map(|at| row.get(at)).collect())?;
+        let rows = statement.query_map(bound(params), |row| (0..columns).map(|at| row.get(at)).collect())?;
         Ok(rows.map(|values| values.map(Row)).collect::<Result<_, _>>()?)
     }
 
@@ -325,6 +325,10 @@ fn damaged(what: &str) -> StoreError {
 
 pub(crate) fn pragma(db: &Connection, name: &str) -> Result<i64, StoreError> {
     Ok(db.pragma_query_value(None, name, |row| row.get(0))?)
+}
+
+fn bound(params: Params<'_>) -> impl rusqlite::Params {
+    rusqlite::params_from_iter(params.iter().map(|param| param.value()))
 }
 
 impl From<rusqlite::Error> for StoreError {

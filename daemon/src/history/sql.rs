@@ -6,12 +6,12 @@
 use std::{path::Path, sync::Arc};
 
 use prost::Message as _;
-use rusqlite::{ToSql, params, types::Value};
+use rusqlite::types::Value;
 use wardkeep_proto::v1;
 
 use crate::{
     database::{
-        Database, Params, Row, body, number,
+        Database, Param, Params, Row, body, number, params,
         sqlite::{Schema, Sqlite},
     },
     error::StoreError,
@@ -224,8 +224,8 @@ impl Store for SqlStore {
     }
 }
 
-fn as_params(values: &[Value]) -> Vec<&dyn ToSql> {
-    values.iter().map(|value| value as &dyn ToSql).collect()
+fn as_params(values: &[Value]) -> Vec<&dyn Param> {
+    values.iter().map(|value| value as &dyn Param).collect()
 }
 
 /// Translates the filter's node, ward and groups into SQL conditions and their parameters (after, limit,

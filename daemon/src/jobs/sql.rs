@@ -5,13 +5,13 @@ mod writes;
 use std::{ops::Range, path::Path};
 
 use prost::Message as _;
-use rusqlite::{params, types::Type};
+use rusqlite::types::Type;
 use wardkeep_proto::v1::{self, JobState};
 
 pub(crate) use self::writes::{SqlJobs, hold_unrepeatable};
 use crate::{
     database::{
-        Bulk, Row, Values, body, number,
+        Bulk, Row, Values, body, number, params,
         sqlite::{Schema, Sqlite},
     },
     error::StoreError,

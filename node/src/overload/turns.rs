@@ -129,7 +129,7 @@ impl Turn {
             turns.long_firsts.store(if self.has_begun { 0 } else { more }, Relaxed);
             turns.computed.fetch_add(nanos(took), Relaxed);
         } else {
-            let _ = turns.long_firsts.fetch_update(Relaxed, Relaxed, |polls| polls.checked_sub(1));
+            let _ = turns.long_firsts.try_update(Relaxed, Relaxed, |polls| polls.checked_sub(1));
         }
         if let Some(_permit) = self.permit.take() {
             turns.ended.fetch_add(1, Relaxed);

@@ -350,7 +350,7 @@ impl Drop for DedupeWait {
 impl SharedRun {
     /// Cancels a detached run that has had no caller for too long. Never completes.
     async fn ends_alone(&self) -> Infallible {
-        let Some(alone) = &self.alone else { return pending().await };
+        let Some(alone) = &self.alone else { pending::<!>().await };
         let mut alone = alone.subscribe();
         loop {
             let since = *alone.borrow_and_update();
@@ -359,7 +359,7 @@ impl SharedRun {
                 None => drop(changed.await),
                 Some(since) if timeout_at(since + LINGER, changed).await.is_err() => {
                     self.cancellation.cancel();
-                    return pending().await;
+                    pending::<!>().await;
                 }
                 Some(_) => {}
             }

@@ -120,7 +120,7 @@ impl Observer {
                 let gate = now.and_then(|it| gate(&it, self.checks.run.program.protocol, true));
                 self.checks.worker.note(Event::Gated(gate));
                 if service.changed().await.is_err() {
-                    return pending::<Infallible>().await;
+                    pending::<!>().await;
                 }
             }
         };

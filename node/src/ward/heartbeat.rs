@@ -170,7 +170,7 @@ impl WorkGuard {
     pub(crate) fn renew_unless_paused(&self) {
         let slice = self.ring.enter();
         let replace = |before| (before != PAUSED).then_some(slice);
-        self.ring.leave(self.slice.fetch_update(Relaxed, Relaxed, replace).unwrap_or(slice));
+        self.ring.leave(self.slice.try_update(Relaxed, Relaxed, replace).unwrap_or(slice));
     }
 
     /// Whether the unit counts in this slice of this heartbeat.

@@ -5,6 +5,7 @@ mod attend;
 mod audience;
 mod clean_stop;
 mod containers;
+mod hints;
 mod hosting;
 mod logs;
 mod members;

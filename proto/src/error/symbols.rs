@@ -145,8 +145,21 @@ fn short(name: &str) -> String {
     prefix(&own.join(" < "), MAX_NAME_LEN).to_owned()
 }
 
-/// `core::ptr::read<alloc::string::String>::h0123456789abcdef` -> `core::ptr::read`.
+/// A name as people write it: `<std::sync::Mutex<u8>>::lock::{closure#0}` becomes `std::sync::Mutex::lock`.
 fn readable(name: &str) -> String {
+    let name = without_type_arguments(name);
+    // The compiler adds parts such as `{closure#0}`, `{async_fn#0}` and `{shim:vtable#0}`.
+    let parts =
+        Vec::from_iter(name.split("::").filter(|part| !(part.starts_with('{') && part.ends_with('}'))));
+    let name = parts.join("::");
+    // `<Type as Trait>` needs its brackets, and a type alone does not.
+    match name.strip_prefix('<').and_then(|rest| rest.split_once(">::")) {
+        Some((of_type, method)) if !of_type.contains([' ', '<']) => format!("{of_type}::{method}"),
+        _ => name,
+    }
+}
+
+fn without_type_arguments(name: &str) -> String {
     let name = match name.rsplit_once("::h") {
         Some((path, hash)) if hash.len() == 16 && hash.bytes().all(|b| b.is_ascii_hexdigit()) => path,
         _ => name,
@@ -171,7 +184,7 @@ fn readable(name: &str) -> String {
         }
         before = c;
     }
-    short.replace("::::", "::")
+    short.replace("::::", "::").trim_end_matches("::").to_owned()
 }
 
 /// The build ID of a file: its GNU build ID, or else the hash of its code.
@@ -209,7 +222,15 @@ mod tests {
         for (long, short) in [
             ("core::ptr::read::h0123456789abcdef", "core::ptr::read"),
             ("poll<alloc::boxed::Box<dyn Fn(u8) -> u8>>", "poll"),
-            ("<a::B<C> as d::E<()>>::f::{{closure}}", "<a::B as d::E>::f::{{closure}}"),
+            ("<a::B<C> as d::E<()>>::f::{{closure}}", "<a::B as d::E>::f"),
+            ("<std::sync::Mutex<()>>::lock", "std::sync::Mutex::lock"),
+            ("<shop::Cart>::add::<u8>::{closure#0}::{closure#1}", "shop::Cart::add"),
+            ("shop::pay::{async_fn#0}", "shop::pay"),
+            (
+                "<a::f::{closure#0} as core::FnOnce<()>>::call_once::{shim:vtable#0}",
+                "<a::f::{closure#0} as core::FnOnce>::call_once",
+            ),
+            ("core::ptr::drop_in_place::<u8>", "core::ptr::drop_in_place"),
             ("tokio::Local<T>::scope_inner", "tokio::Local::scope_inner"),
             ("a::b::<u8>::c", "a::b::c"),
             ("", ""),

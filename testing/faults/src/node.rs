@@ -236,7 +236,7 @@ fn address_space() -> u64 {
 async fn tick(context: WardContext, flaps: Arc<AtomicU32>) -> Result<(), Error> {
     while !context.is_cancelled() {
         let take = |left: u32| left.checked_sub(1);
-        if let Ok(left) = flaps.fetch_update(SeqCst, SeqCst, take) {
+        if let Ok(left) = flaps.try_update(SeqCst, SeqCst, take) {
             return Err(AnswerError::Flaps { left: left - 1 }.into());
         }
         context.sleep(Duration::from_millis(20)).await;

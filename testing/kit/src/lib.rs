@@ -12,6 +12,7 @@
 //! panics if something goes wrong, because a helper that fails is a test that fails.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod cargo;
 mod fleet;
 pub mod frames;
 mod isolation;
@@ -24,9 +25,7 @@ mod python;
 
 use std::time::Duration;
 
-use tokio::time::sleep;
-use tracing_subscriber::EnvFilter;
-
+pub use cargo::{example, flags_for_library};
 pub use fleet::{Events, FleetView, node, ward};
 pub use isolation::{alone, assert_passed, only_test, only_this_test, own_process};
 pub use local::{LocalNode, Running, find};
@@ -35,6 +34,8 @@ pub use ports::{free_address, single_connection, until_free};
 pub use postgres::Postgres;
 pub use process::{FullStream, Printed, Process, lives, signal};
 pub use python::python;
+use tokio::time::sleep;
+use tracing_subscriber::EnvFilter;
 
 /// How long a test may take, or wait for something.
 pub const PATIENCE: Duration = Duration::from_secs(30);

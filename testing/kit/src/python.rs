@@ -9,7 +9,10 @@ use std::{
     sync::LazyLock,
 };
 
-use crate::peers::{announce, skip};
+use crate::{
+    cargo::target_directory,
+    peers::{announce, skip},
+};
 
 const IMPORTS: &str =
     "import grpc, grpc_health.v1, grpc_reflection.v1alpha, grpc_status, grpc_tools, grpclib";
@@ -29,9 +32,7 @@ fn find() -> Result<OsString, String> {
     if let Some(python) = env::var_os("WARDKEEP_PYTHON") {
         return has_packages(python);
     }
-    // A test program is in target/PROFILE/deps.
-    let folder = env::current_exe().unwrap().ancestors().nth(3).unwrap().join("python");
-    has_packages("python3".into()).or_else(|_| install(&folder))
+    has_packages("python3".into()).or_else(|_| install(&target_directory().join("python")))
 }
 
 /// Makes a virtual environment with the requirements, unless this folder has one.

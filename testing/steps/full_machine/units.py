@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Kills wardkeep under the units in deploy/systemd. Redis has to keep what it has not saved. It needs root.
 
-    testing/steps/full_machine/units.py WARDKEEP WARDKEEP-0.1.2
+    testing/steps/full_machine/units.py WARDKEEP EARLIER_WARDKEEP
 
 systemd is PID 1 of new namespaces. It sees only our units, and what it writes is gone afterwards.
 """
@@ -118,7 +118,7 @@ with machine() as run:
     upgraded = run("mv /usr/bin/wardkeep-new /usr/bin/wardkeep; cd /srv/root; wardkeep upgrade -y >&2 && cat starts")
     assert upgraded == before != "", "the upgrade has failed"
     survives_kill(run, unit, "/srv/root", "upgraded")
-    print("up, upgraded from 0.1.2: all is saved, and nothing has run twice")
+    print("up, upgraded from the last release: all is saved, and nothing has run twice")
     survives_kill(run, unit, "/srv/root", "fresh")
     leaves_nothing(run, unit)
     print("up: the same, and nothing is left after a stop")

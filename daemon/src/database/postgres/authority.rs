@@ -1,6 +1,5 @@
 //! The row of the certificate authority. It belongs to no leader: commands and all supervisors change it.
 
-use rusqlite::params;
 use wardkeep_proto::sync::Mutex;
 use wardkeep_tls::{
     TlsError,
@@ -12,7 +11,7 @@ use super::{
     transactions::{Postgres, User},
 };
 use crate::{
-    database::{Database, Row, number},
+    database::{Database, Row, number, params},
     error::StoreError,
 };
 

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use chrono::DateTime;
-use rusqlite::params;
 use tokio::task::JoinSet;
 use wardkeep_proto::{timestamp, v1};
 
@@ -13,7 +12,7 @@ use super::{
     statement::{READING, Statement, WRITING},
 };
 use crate::{
-    database::{Row, number},
+    database::{Row, number, params},
     election::{LeaseStore, Seen},
     error::StoreError,
 };

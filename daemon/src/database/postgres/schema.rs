@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use rusqlite::params;
 use tokio::time::sleep;
 
 use super::{
@@ -11,7 +10,7 @@ use super::{
     transactions::PATIENCE,
 };
 use crate::{
-    database::{Row, number},
+    database::{Row, number, params},
     error::StoreError,
 };
 

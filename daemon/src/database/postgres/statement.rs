@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use rusqlite::types::{ToSqlOutput, Type, Value};
+use rusqlite::types::{Type, Value};
 
 use crate::{
-    database::{Bulk, Params, Values},
+    database::{Bulk, Param, Params, Values},
     error::StoreError,
 };
 
@@ -22,12 +22,8 @@ pub(crate) enum Statement {
 
 impl Statement {
     pub(crate) fn new(sql: &str, params: Params<'_>) -> Result<Self, StoreError> {
-        let owned = |param: &&dyn rusqlite::ToSql| match param.to_sql()? {
-            ToSqlOutput::Owned(value) => Ok(value),
-            ToSqlOutput::Borrowed(value) => {
-                Value::try_from(value).map_err(|error| StoreError(error.to_string()))
-            }
-            _ => Err(StoreError("a parameter has an unknown type".into())),
+        let owned = |param: &&dyn Param| {
+            Value::try_from(param.value()).map_err(|error| StoreError(error.to_string()))
         };
         Ok(Self::One(sql.replace('?', "$"), params.iter().map(owned).collect::<Result<_, StoreError>>()?))
     }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use rusqlite::params;
 use tokio::{task::spawn_blocking, time::Instant};
 use wardkeep_kit::Postgres as Server;
 
@@ -13,7 +12,7 @@ use super::{
     transactions::{Postgres, User},
 };
 use crate::{
-    database::Database,
+    database::{Database, params},
     election::{LeaseStore as _, lease::Lease},
 };
 

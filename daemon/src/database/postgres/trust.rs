@@ -48,7 +48,7 @@ impl Trust {
         }
         let is_trusted = if self.roots.contains(own) {
             true
-        } else if server.tbs_certificate.version == Version::V1 {
+        } else if server.tbs_certificate().version() == Version::V1 {
             let all =
                 |list: &[CertificateDer<'_>]| Vec::from_iter(list.iter().filter_map(|it| parse(it).ok()));
             self.leads_to_root(&server, &all(others), &all(&self.roots), now)
@@ -77,15 +77,15 @@ impl Trust {
         let mut last = server;
         for below in 0..=MAX_INTERMEDIATES {
             let issues = |issuer: &&Certificate| {
-                issuer.tbs_certificate.subject == last.tbs_certificate.issuer
+                issuer.tbs_certificate().subject() == last.tbs_certificate().issuer()
                     && is_valid(issuer, now)
                     && !limits_names(issuer)
-                    && last.tbs_certificate.to_der().is_ok_and(|signed| {
-                        is_signed(issuer, self.algorithms.all, &signed, last.signature.raw_bytes())
+                    && last.tbs_certificate().to_der().is_ok_and(|signed| {
+                        is_signed(issuer, self.algorithms.all, &signed, last.signature().raw_bytes())
                     })
             };
             let may_sign = |root: &&Certificate| {
-                root.tbs_certificate.version == Version::V1 || is_authority(root, below)
+                root.tbs_certificate().version() == Version::V1 || is_authority(root, below)
             };
             if roots.iter().filter(may_sign).any(|root| issues(&root)) {
                 return true;
@@ -108,14 +108,18 @@ fn parse(der: &CertificateDer<'_>) -> Result<Certificate, Error> {
 }
 
 fn is_valid(certificate: &Certificate, now: UnixTime) -> bool {
-    let validity = certificate.tbs_certificate.validity;
+    let validity = certificate.tbs_certificate().validity();
     let [from, to] = [validity.not_before, validity.not_after].map(|time| time.to_unix_duration().as_secs());
     (from..=to).contains(&now.as_secs())
 }
 
 /// The IDs of its extensions, and whether each is critical.
 fn extension_ids(of: &Certificate) -> impl Iterator<Item = (x509_cert::spki::ObjectIdentifier, bool)> {
-    of.tbs_certificate.extensions.iter().flatten().map(|extension| (extension.extn_id, extension.critical))
+    of.tbs_certificate()
+        .extensions()
+        .into_iter()
+        .flatten()
+        .map(|extension| (extension.extn_id, extension.critical))
 }
 
 fn limits_names(authority: &Certificate) -> bool {
@@ -125,19 +129,21 @@ fn limits_names(authority: &Certificate) -> bool {
 /// Whether it may sign certificates of servers, with this many authorities `below` it, and has no limits that are not checked here.
 fn is_authority(certificate: &Certificate, below: u8) -> bool {
     let (fields, known) =
-        (&certificate.tbs_certificate, [rfc5280::ID_CE_BASIC_CONSTRAINTS, rfc5280::ID_CE_KEY_USAGE]);
+        (certificate.tbs_certificate(), [rfc5280::ID_CE_BASIC_CONSTRAINTS, rfc5280::ID_CE_KEY_USAGE]);
     let allows =
         |limits: BasicConstraints| limits.ca && limits.path_len_constraint.is_none_or(|most| below <= most);
-    fields.get().is_ok_and(|found| found.is_some_and(|(_, limits)| allows(limits)))
-        && fields.get::<KeyUsage>().is_ok_and(|found| found.is_none_or(|(_, usage)| usage.key_cert_sign()))
+    fields.get_extension().is_ok_and(|found| found.is_some_and(|(_, limits)| allows(limits)))
         && fields
-            .get::<ExtendedKeyUsage>()
+            .get_extension::<KeyUsage>()
+            .is_ok_and(|found| found.is_none_or(|(_, usage)| usage.key_cert_sign()))
+        && fields
+            .get_extension::<ExtendedKeyUsage>()
             .is_ok_and(|found| found.is_none_or(|(_, usage)| usage.0.contains(&rfc5280::ID_KP_SERVER_AUTH)))
         && extension_ids(certificate).all(|(id, is_critical)| !is_critical || known.contains(&id))
 }
 
 fn public_key(of: &Certificate) -> SubjectPublicKeyInfoDer<'static> {
-    of.tbs_certificate.subject_public_key_info.to_der().unwrap_or_default().into()
+    of.tbs_certificate().subject_public_key_info().to_der().unwrap_or_default().into()
 }
 
 fn is_signed(
@@ -153,8 +159,8 @@ fn is_signed(
 
 /// The names that may match the host. The common name counts only if no alternative name is of the host's kind.
 fn names(certificate: &Certificate, is_ip: bool, takes_common_name: impl FnOnce() -> bool) -> Vec<String> {
-    let (fields, mut names, mut has_kind) = (&certificate.tbs_certificate, Vec::new(), false);
-    for name in fields.get::<SubjectAltName>().into_iter().flatten().flat_map(|(_, all)| all.0) {
+    let (fields, mut names, mut has_kind) = (certificate.tbs_certificate(), Vec::new(), false);
+    for name in fields.get_extension::<SubjectAltName>().into_iter().flatten().flat_map(|(_, all)| all.0) {
         match name {
             GeneralName::DnsName(name) => {
                 has_kind |= !is_ip;
@@ -169,7 +175,7 @@ fn names(certificate: &Certificate, is_ip: bool, takes_common_name: impl FnOnce(
             _ => {}
         }
     }
-    let common = fields.subject.0.iter().flat_map(|part| part.0.iter()).find(|part| part.oid == rfc4519::CN);
+    let common = fields.subject().iter().find(|part| part.oid == rfc4519::CN);
     names.extend(
         common
             .filter(|_| !has_kind && takes_common_name())

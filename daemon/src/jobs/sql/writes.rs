@@ -6,14 +6,11 @@
 use std::collections::BTreeMap;
 
 use prost::Message as _;
-use rusqlite::{
-    params,
-    types::Type::{Blob, Integer, Text},
-};
+use rusqlite::types::Type::{Blob, Integer, Text};
 use wardkeep_proto::v1::{self, JobState};
 
 use crate::{
-    database::{Bulk, Database, Values, body},
+    database::{Bulk, Database, Values, body, params},
     error::StoreError,
     jobs::{
         reason,

@@ -412,11 +412,3 @@ impl tower::Service<http::Request<Body>> for RawChannel {
         Box::pin(self.0.send_request(request))
     }
 }
-
-/// One of this crate's example programs, which cargo builds with the tests.
-pub fn example(name: &str) -> std::path::PathBuf {
-    let exe = std::env::current_exe().unwrap();
-    let program = exe.parent().unwrap().parent().unwrap().join("examples").join(name);
-    assert!(program.exists(), "{} is not built: run the tests of the whole crate once", program.display());
-    program
-}

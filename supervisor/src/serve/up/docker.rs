@@ -65,7 +65,7 @@ pub(super) async fn run(
     (web, session, project): (Option<TcpListener>, &Session, &Project),
     stop: &CancellationToken,
 ) -> Infallible {
-    let Some(compose) = compose else { return pending().await };
+    let Some(compose) = compose else { pending::<!>().await };
     compose.warning().into_iter().for_each(print::say);
     let serve_web = async {
         if let Some(listener) = web {

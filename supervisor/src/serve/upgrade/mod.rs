@@ -196,7 +196,7 @@ impl Upgrades {
         };
 
         let finished = timeout(grace.saturating_add(LAST_WORK), upgrade::retire(grace));
-        Ok(std::mem::take(&mut self.parent).follow(successor, finished).await)
+        std::mem::take(&mut self.parent).follow(successor, finished).await
     }
 
     async fn report(&self, outcome: Outcome, why: String) {

@@ -7,16 +7,20 @@ use std::{
     convert::Infallible,
     future::pending,
     io,
-    os::fd::AsRawFd as _,
-    os::unix::process::{CommandExt as _, ExitStatusExt as _},
+    os::{
+        fd::AsRawFd as _,
+        unix::process::{CommandExt as _, ExitStatusExt as _},
+    },
     process::ExitStatus,
     time::Duration,
 };
 
 use futures_util::{StreamExt as _, stream};
 use nix::{
-    sys::signal::{SigSet, Signal, kill, raise},
-    sys::socket::{MsgFlags, recv},
+    sys::{
+        signal::{SigSet, Signal, kill, raise},
+        socket::{MsgFlags, recv},
+    },
     unistd::Pid,
 };
 use tokio::{io::Interest, net::UnixStream, signal::unix::SignalKind, task::spawn_blocking, time::sleep};
@@ -112,7 +116,7 @@ impl Parent {
             let error = self.shrink();
             tracing::warn!(%error, "the first process keeps its memory");
             self.take_deferred_signals();
-            return self.watch_daemon().await;
+            self.watch_daemon().await;
         }
 
         let first = Pid::from_raw(first_process::pid().cast_signed());
@@ -137,7 +141,7 @@ impl Parent {
         loop {
             reaping = if self.keeps_zombies { None } else { reaping.or_else(orphans::reap) };
             let daemon = self.daemon;
-            let Some(messages) = &self.messages else { return pending().await };
+            let Some(messages) = &self.messages else { pending::<!>().await };
             tokio::select! {
                 _ = messages.async_io(Interest::READABLE, || Ok(recv(messages.as_raw_fd(), &mut [0], MsgFlags::MSG_PEEK)?)) => {
                     if !self.read_messages() {

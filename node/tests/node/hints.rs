@@ -1,25 +1,15 @@
 //! Checks the compiler's message for a failure that has no `Kind`.
 
-use std::{env, fs, path::PathBuf, process::Command};
+use std::{env, fs, process::Command};
 
-/// Compiles a program that uses this crate. Returns the compiler's messages.
+/// Compiles a program that uses `wardkeep_proto`. Returns the compiler's messages.
 fn compile(program: &str) -> String {
-    let deps = env::current_exe().unwrap().parent().unwrap().to_owned();
-    let is_ours = |path: &PathBuf| {
-        let name = path.file_name().unwrap().to_string_lossy().into_owned();
-        name.starts_with("libwardkeep_proto-") && name.ends_with(".rlib")
-    };
-    let mut builds: Vec<_> =
-        fs::read_dir(&deps).unwrap().map(|file| file.unwrap().path()).filter(is_ours).collect();
-    builds.sort_by_key(|path| fs::metadata(path).unwrap().modified().unwrap());
     let dir = tempfile::tempdir().unwrap();
     let source = dir.path().join("program.rs");
     fs::write(&source, program).unwrap();
     let output = Command::new(env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()))
-        .args(["--edition=2024", "--crate-type=lib", "--emit=metadata", "--extern"])
-        .arg(format!("wardkeep_proto={}", builds.last().expect("this crate has been built").display()))
-        .arg("-L")
-        .arg(format!("dependency={}", deps.display()))
+        .args(["--edition=2024", "--crate-type=lib", "--emit=metadata"])
+        .args(wardkeep_kit::flags_for_library("wardkeep_proto"))
         .arg("--out-dir")
         .args([dir.path(), &source])
         .output()
