@@ -235,9 +235,22 @@ impl ReplicatedBuilder {
         self
     }
 
-    /// Declares the method at this path (`/pkg.Service/Method`) idempotent, so that it may be sent more than
-    /// once. If you give [descriptors](Self::descriptors), they must contain the method. Its requests must
-    /// not be a stream.
+    /// Declares that the method at this path (`/pkg.Service/Method`) changes nothing, so that it is hedged and raced. If you
+    /// give [descriptors](Self::descriptors), they must contain the method. Its requests must not be a stream.
+    pub fn safe(self, path: &str) -> Self {
+        self.idempotent(path).safe_patterns([path.to_owned()])
+    }
+
+    /// Like [`safe`](Self::safe), for all methods that match one of these patterns.
+    #[doc(hidden)]
+    pub fn safe_patterns(mut self, patterns: impl IntoIterator<Item = String>) -> Self {
+        self.methods.safe.extend(patterns);
+        self
+    }
+
+    /// Like [`safe`](Self::safe), for a method that changes something, but may be carried out more than once. It is retried when
+    /// the earlier attempt has certainly ended. Attempts overlap only if you also choose a [`policy`](Self::policy): a late one
+    /// can then undo a newer write.
     pub fn idempotent(mut self, path: &str) -> Self {
         self.methods.idempotent.insert(path.to_owned());
         self

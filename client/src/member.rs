@@ -64,6 +64,8 @@ pub struct Offer {
     pub copies: u32,
     /// Patterns of the methods that the ward declares safe or idempotent, such as `*/Get*`.
     pub repeatable: Vec<String>,
+    /// Those of them that change nothing. For an HTTP ward: patterns of paths.
+    pub safe: Vec<String>,
     /// For an HTTP ward: patterns of the paths whose requests are sent only once.
     pub once: Vec<String>,
     /// For an HTTP ward: the names by which an entrance chooses it.
@@ -84,6 +86,7 @@ fn offer_of(offer: v1::Offer) -> Offer {
         missing_methods: offer.missing_methods,
         copies: offer.copies,
         repeatable: offer.repeatable,
+        safe: offer.safe,
         once: offer.once,
         hosts: offer.hosts,
         sticky: offer.sticky,

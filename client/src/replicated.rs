@@ -26,6 +26,7 @@ use crate::{
     call::{self, Shared, identify},
     connection::BoxFuture,
     error_reports::ErrorReports,
+    policy::methods::Declared,
     records::RecordCall,
     roster::Roster,
 };
@@ -84,10 +85,9 @@ impl Replicated {
     /// [`idempotent`](crate::ReplicatedBuilder::idempotent) or the service config say so. They are sorted.
     pub fn idempotent_methods(&self, service: &str) -> Vec<String> {
         let declared = &self.shared.methods.read().unwrap_or_else(PoisonError::into_inner).declared;
-        let of_wards = declared
-            .shapes
-            .of(service)
-            .filter(|(path, shape)| !shape.client_streaming && self.shared.members.is_declared(path));
+        let of_wards = declared.shapes.of(service).filter(|(path, shape)| {
+            !shape.client_streaming && self.shared.members.declared(path) != Declared::Nothing
+        });
         let all = of_wards.map(|(path, _)| path.to_owned()).chain(declared.repeatable(service));
         Vec::from_iter(std::collections::BTreeSet::from_iter(all))
     }

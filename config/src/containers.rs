@@ -24,6 +24,7 @@ pub struct Keys {
     pub protocol: Option<Protocol>,
     pub http2: bool,
     pub sticky: bool,
+    pub stop_first: Option<bool>,
     pub workers: Option<std::num::NonZeroU16>,
     pub probe: Option<String>,
     pub safe: Vec<String>,
@@ -85,6 +86,7 @@ impl Keys {
         let serve = entry.serve.get_or_insert_default();
         serve.protocol = self.protocol;
         serve.http2 |= self.http2;
+        serve.stop_first = self.stop_first.or(serve.stop_first);
         serve.workers = self.workers.or(serve.workers);
         if let Some(path) = self.probe.clone() {
             entry.probe = Some(parsed(toml::toml! { http = path })?);

@@ -592,9 +592,11 @@ impl WardEntry {
         };
         program = with(program, self.serve.as_ref().and_then(|serve| serve.workers), Program::workers);
         program = with(program, self.serve.as_ref().and_then(|serve| serve.max_wait), Program::max_wait);
-        if self.serve.as_ref().is_some_and(|serve| serve.stop_first) {
-            program = program.stop_first();
-        }
+        program = match self.serve.as_ref().and_then(|serve| serve.stop_first) {
+            Some(true) => program.stop_first(),
+            Some(false) => program.start_first(),
+            None => program,
+        };
         program = with(program, self.engine.clone(), Program::in_containers);
         if let Some(serve) = self.serve.as_ref().filter(|serve| !serve.proto.is_empty()) {
             if serve.descriptors.is_some() {

@@ -164,7 +164,7 @@ pub fn project_file(types: &[ProcessType], layout: &Layout) -> String {
         }
         if process.is("web") {
             line("serve = { protocol = \"http\" }", "it listens where PORT says");
-            line("copies = 2", "");
+            line("# copies = 2", "only if it keeps no sessions, data or timers in its memory");
             line("grace = \"30s\"", "");
             if let Some(release) = release {
                 line(&format!("release_command = {}", release.command_value()), "");

@@ -6,10 +6,9 @@ use clap::ValueEnum;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use wardkeep_client::{HedgeDelay, Replicated, ReplicatedBuilder, ReplicationPolicy};
-use wardkeep_proto::patterns;
+use wardkeep_proto::{patterns, protocol::http::check_paths};
 
-pub use super::values::Protocol;
-pub use super::values::parse_workers;
+pub use super::values::{Protocol, parse_workers};
 use crate::{convert::with, value_schemas, values::duration};
 
 /// Default address of a proxy.
@@ -91,11 +90,13 @@ pub struct ProxyFile {
     pub grace: Option<Duration>,
     /// A file with a gRPC service config.
     pub service_config: Option<PathBuf>,
-    /// Patterns of methods without side effects, such as `*/Get*`. They are hedged and repeated.
+    /// Patterns of methods without side effects, such as `*/Get*`. They are hedged and repeated. For HTTP: patterns of
+    /// paths, such as `/items/*`, whose `GET`s are hedged and repeated even if their address holds a token.
     #[serde(deserialize_with = "super::values::patterns")]
     #[schemars(schema_with = "value_schemas::list")]
     pub safe: Vec<String>,
-    /// Patterns of methods that may be carried out more than once. The proxy treats them like `safe`.
+    /// Patterns of methods that may be carried out more than once. They are retried when the earlier attempt has
+    /// certainly ended, and are not hedged.
     #[serde(deserialize_with = "super::values::patterns")]
     #[schemars(schema_with = "value_schemas::list")]
     pub idempotent: Vec<String>,
@@ -112,9 +113,10 @@ pub struct ProxyFile {
     #[schemars(schema_with = "value_schemas::list")]
     pub once: Vec<String>,
     /// For HTTP: the addresses or networks of the web servers in front, whose `X-Forwarded-*` headers are believed.
-    #[serde(deserialize_with = "super::values::patterns")]
+    /// Default: 127.0.0.1 and ::1.
+    #[serde(deserialize_with = "super::values::optional_patterns")]
     #[schemars(schema_with = "value_schemas::list")]
-    pub trusted_proxies: Vec<String>,
+    pub trusted_proxies: Option<Vec<String>>,
     /// For HTTP: a member is ready when a GET of this path succeeds. A URL also names the `Host`. Default: when it has answered once.
     pub probe: Option<String>,
     /// For HTTP: the members speak HTTP/2, and not HTTP/1.1.
@@ -193,7 +195,7 @@ impl ProxyFile {
             Replicated::builder().policy(default.for_proxy(self.attempts, self.delay, self.equal, keys)?);
         for method @ MethodEntry { name, idempotent, policy, attempts, delay, equal } in &self.method {
             if *idempotent {
-                channel = channel.idempotent(&method.path());
+                channel = channel.idempotent_patterns([method.path()]);
             }
             if (policy, attempts, delay, equal) != (&None, &None, &None, &None) {
                 let own = policy.unwrap_or(default).for_proxy(*attempts, *delay, *equal, keys);
@@ -210,9 +212,12 @@ impl ProxyFile {
             );
         }
         channel = channel.only_observe(self.observe);
-        patterns::check(&self.safe).map_err(|why| format!("safe: {why}"))?;
+        let check_safe = if self.is_http() { check_paths } else { patterns::check };
+        check_safe(&self.safe).map_err(|why| format!("safe: {why}"))?;
         patterns::check(&self.idempotent).map_err(|why| format!("idempotent: {why}"))?;
-        channel = channel.idempotent_patterns(self.patterns());
+        if !self.is_http() {
+            channel = channel.safe_patterns(self.safe.clone()).idempotent_patterns(self.idempotent.clone());
+        }
         if let Some(path) = &self.service_config {
             channel = channel.service_config(&crate::input::file(path)?);
         }
@@ -237,7 +242,7 @@ impl ProxyFile {
         let lacks_http = !self.takes_http() && !self.has_labelled_ports;
         let of_http = [
             ("once", !self.once.is_empty() && lacks_http),
-            ("trusted_proxies", !self.trusted_proxies.is_empty() && lacks_http),
+            ("trusted_proxies", self.trusted_proxies.is_some() && lacks_http),
             ("affinity by a cookie", self.affinity.iter().any(|it| it.starts_with(COOKIE)) && lacks_http),
             ("sticky", self.sticky && lacks_http),
             ("probe", self.probe.is_some() && !self.is_http()),
@@ -247,7 +252,6 @@ impl ProxyFile {
             return Err(format!("{key} is for HTTP; add --protocol http, or remove it"));
         }
         let of_grpc = [
-            ("safe", !self.safe.is_empty()),
             ("idempotent", !self.idempotent.is_empty()),
             ("proto", !self.proto.is_empty()),
             ("service_config", self.service_config.is_some()),
@@ -290,7 +294,19 @@ impl ProxyFile {
 
     /// The patterns of methods that may be repeated.
     pub fn patterns(&self) -> Vec<String> {
-        [&self.safe[..], &self.idempotent].concat()
+        if self.is_http() { Vec::new() } else { [&self.safe[..], &self.idempotent].concat() }
+    }
+
+    /// Adds the trusted proxies of flags.
+    pub fn trust(&mut self, proxies: &[String]) {
+        if !proxies.is_empty() {
+            self.trusted_proxies.get_or_insert_default().extend_from_slice(proxies);
+        }
+    }
+
+    /// The patterns of HTTP paths that are safe even with a token.
+    pub fn safe_paths(&self) -> Vec<String> {
+        if self.is_http() { self.safe.clone() } else { Vec::new() }
     }
 
     /// The paths of the methods that it names.

@@ -184,17 +184,18 @@ impl Source {
         if of_http.is_empty() && !self.once.is_empty() {
             return Err("--once is for HTTP; add --protocol http, or remove it".to_owned());
         }
-        if serving.is_empty() && !of_http.is_empty() && !(self.safe.is_empty() && self.idempotent.is_empty())
-        {
-            return Err(
-                "--safe and --idempotent are for gRPC; in HTTP, GET, HEAD and OPTIONS are safe".to_owned()
-            );
+        if serving.is_empty() && !of_http.is_empty() && !self.idempotent.is_empty() {
+            return Err("--idempotent is for gRPC; for HTTP, name paths with --safe or --once".to_owned());
         }
+        let has_grpc = !serving.is_empty();
+        let is_path = |pattern: &String| !of_http.is_empty() && (!has_grpc || pattern.starts_with('/'));
+        let (paths, methods): (Vec<_>, Vec<_>) = self.safe.iter().cloned().partition(is_path);
         for ward in &mut of_http {
             ward.once.extend(self.once.iter().cloned());
+            ward.safe.extend(paths.iter().cloned());
         }
         for ward in &mut serving {
-            ward.safe.extend(self.safe.iter().cloned());
+            ward.safe.extend(methods.iter().cloned());
             ward.idempotent.extend(self.idempotent.iter().cloned());
         }
         // The only gRPC ward needs no reflection: it gets all calls.

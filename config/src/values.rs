@@ -80,6 +80,13 @@ pub(super) fn patterns<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec
     Ok(texts.iter().flat_map(|text| text.split(',')).map(|pattern| pattern.trim().to_owned()).collect())
 }
 
+/// The same where an empty list differs from none.
+pub(super) fn optional_patterns<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<Vec<String>>, D::Error> {
+    patterns(deserializer).map(Some)
+}
+
 /// A number of bytes, or text with a unit.
 pub(super) fn bytes<'de, D: Deserializer<'de>, T: From<u64>>(deserializer: D) -> Result<T, D::Error> {
     let value = Value::deserialize(deserializer)?;

@@ -15,7 +15,7 @@ use super::container::{Known, OURS};
 
 const PREFIX: &str = "wardkeep.";
 const KINDS: [&str; 3] = ["http", "grpc", "watch"];
-const OTHERS: [&str; 14] = [
+const OTHERS: [&str; 15] = [
     "safe",
     "idempotent",
     "services",
@@ -25,6 +25,7 @@ const OTHERS: [&str; 14] = [
     "http2",
     "workers",
     "sticky",
+    "stop_first",
     "accept_changes",
     "keep_old_assets",
     "release_command",
@@ -180,6 +181,7 @@ impl Description {
             protocol: port.map(|(protocol, _)| protocol),
             http2: is_set("http2")?,
             sticky: is_set("sticky")?,
+            stop_first: labels.contains_key("stop_first").then(|| is_set("stop_first")).transpose()?,
             probe: labels.get("probe").map(|path| (*path).to_owned()),
             safe: list("safe"),
             idempotent: list("idempotent"),

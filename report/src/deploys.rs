@@ -10,10 +10,10 @@ use wardkeep_proto::{
 use wardkeep_server::deploys::{
     Subject,
     counts::{all_compared, new_calls},
-    is_undo, is_watching,
+    is_undo, is_watched, undo_check,
 };
 
-use crate::format::{count, list, quoted, short_duration, some};
+use crate::format::{count, list, quoted, some};
 
 /// Most nodes that a sentence names.
 const MAX_NAMED: usize = 5;
@@ -44,7 +44,7 @@ pub(crate) fn awaited(deploy: &Deploy) -> impl Iterator<Item = &str> {
 
 /// The follower whose copies are being replaced.
 fn rolling_follower(deploy: &Deploy) -> Option<&DeployTarget> {
-    let is_their_turn = is_undo(deploy) || !deploy.targets.iter().any(|it| it.rolled);
+    let is_their_turn = is_undo(deploy) || deploy.stops_first || !deploy.targets.iter().any(|it| it.rolled);
     deploy.followers.iter().rfind(|it| is_their_turn && it.rolled && it.stage() == Stage::Roll)
 }
 
@@ -95,11 +95,22 @@ pub fn state(deploy: &Deploy) -> String {
         all @ 2.. if !is_of_node => format!("{node} ({} of {all})", deploy.current + 1),
         _ => node.to_owned(),
     };
+    if deploy.asks_until.is_some() && deploy.stage() == Stage::Prepare {
+        return "waiting for an operator to accept that there is no way back".to_owned();
+    }
     if deploy.asks_until.is_some() {
         return "waiting for an operator to judge the changes".to_owned();
     }
     if let Some(DeployTarget { node, ward, .. }) = rolling_follower(deploy) {
         return format!("replacing {ward} on {node}");
+    }
+    if let Some(check) = undo_check(deploy) {
+        let then = match (deploy.stage(), deploy.outcome()) {
+            (Stage::End, Outcome::Passed) => "the earlier release runs again".to_owned(),
+            (Stage::Back | Stage::End, _) => format!("it stays, because {}", deploy.why),
+            _ => "trying whether the earlier release does better".to_owned(),
+        };
+        return format!("after the rollout, {}; {then}", check.why);
     }
     match (deploy.stage(), deploy.outcome()) {
         (Stage::Prepare | Stage::Unspecified, _) if deploy.attempt > 1 => {
@@ -107,13 +118,13 @@ pub fn state(deploy: &Deploy) -> String {
         }
         (Stage::Prepare | Stage::Unspecified, _) => "preparing the nodes".to_owned(),
         (Stage::Start, _) if is_migrating(deploy) => format!("running the release_command on {node}"),
+        (Stage::Start, _) if deploy.stops_first => "preparing the nodes".to_owned(),
         (Stage::Start, _) => format!("starting the new release on {place}"),
         (Stage::Shadow, _) => format!("shadowing calls on {place}"),
         (Stage::Canary, _) => format!("giving it a share of the calls on {place}"),
         (Stage::Roll, _) if is_of_node => format!("admitting {place}"),
-        (Stage::Roll, _) if is_watching(deploy) => {
-            let until = date(deploy.watch_until).unwrap_or_default().format("%T");
-            format!("the new release runs on all nodes, and is watched until {until} UTC")
+        (Stage::Roll, _) if deploy.stops_first => {
+            format!("replacing the only copy on {place}, while calls wait")
         }
         (Stage::Roll, _) => format!("replacing the copies on {place}"),
         (Stage::Back, _) => format!("going back: {}", deploy.why),
@@ -161,8 +172,14 @@ pub fn verdict(deploy: &Deploy) -> String {
     format!("{verdict} {callers} {rest}")
 }
 
+/// Until when the release of a deploy that has passed is watched.
+pub fn watch(deploy: &Deploy, all: &[Deploy], now: DateTime<Utc>) -> Option<String> {
+    let until = date(deploy.watch_until)?.format("%T");
+    is_watched(deploy, all, now).then(|| format!("the new release is watched until {until} UTC"))
+}
+
 /// What a stage that takes long has so far, or waits for.
-pub fn progress(deploy: &Deploy, now: DateTime<Utc>) -> String {
+pub fn progress(deploy: &Deploy) -> String {
     let node = deploy.targets.get(deploy.current as usize).map_or("", |it| &it.node);
     let is_obeyed = deploy.targets.get(deploy.current as usize).is_some_and(|it| it.reached_at.is_some());
     let (shadowed, compared) = (new_calls(&deploy.shadow), all_compared(&deploy.shadow));
@@ -181,11 +198,6 @@ pub fn progress(deploy: &Deploy, now: DateTime<Utc>) -> String {
         }
         Stage::Shadow => format!("{} compared", count(compared, "call")),
         Stage::Canary => format!("it has had {}", count(new_calls(&deploy.canary), "real call")),
-        Stage::Roll if is_watching(deploy) => {
-            let left =
-                date(deploy.watch_until).and_then(|until| (until - now).to_std().ok()).unwrap_or_default();
-            return format!("watching for {} more", short_duration(Some(left.as_secs() * 1_000)));
-        }
         Stage::Roll if is_obeyed => format!("watching the calls on {node}"),
         Stage::Roll => format!("waiting for the new copies to become ready on {node}"),
         Stage::Back | Stage::End | Stage::Unspecified => {

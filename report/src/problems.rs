@@ -209,6 +209,17 @@ impl Findings {
     }
 
     fn deploys(&mut self, fleet: &Fleet) {
+        for deploy in
+            fleet.deploys.iter().filter(|it| it.request.as_ref().is_some_and(|it| it.watch.is_some()))
+        {
+            if let Some(state) = deploys::watch(deploy, &fleet.deploys, crate::format::now(fleet)) {
+                let subject = deploys::subject(deploy);
+                self.notices.push(
+                    About::Deploy(subject.to_owned()).is("deploy", format!("deploy of {subject}: {state}")),
+                );
+            }
+        }
+
         let mut running = Vec::new();
         for deploy in fleet.deploys.iter().filter(|it| it.stage() != DeployStage::End) {
             let subject = deploys::subject(deploy);

@@ -21,6 +21,7 @@ use wardkeep_server::{
 
 use crate::{
     format::{count, list, one_line, rough, some},
+    repeats::{Declaring, declaration},
     services::{latency, short_method},
 };
 
@@ -170,6 +171,9 @@ fn coverage(deploy: &Deploy) -> Vec<String> {
 
 /// What the calls of a deploy prove, and what they do not.
 pub fn proof(deploy: &Deploy) -> Vec<String> {
+    if deploy.stops_first {
+        return Vec::new();
+    }
     let (tried, others) = tried(deploy);
     // A site has many rare routes, of which there is nothing to say.
     let says_something =
@@ -202,6 +206,29 @@ pub fn proof(deploy: &Deploy) -> Vec<String> {
         lines.push("The descriptors were not compared.".to_owned());
     }
     lines
+}
+
+/// What the safe defaults have kept a deploy from trying, each with the line that allows it.
+pub fn not_allowed(deploy: &Deploy, how: Declaring) -> Vec<(String, String)> {
+    if deploy.stops_first {
+        let line = match how {
+            Declaring::InFile => "serve.stop_first = false",
+            Declaring::WithFlag => "--stop-first=false",
+            Declaring::WithLabel => "wardkeep.stop_first: \"false\"",
+        };
+        let what = "There was no trial, because only one process of it may run. If it keeps no data, sessions or timers in its memory, give it more copies, or set:";
+        return vec![(what.to_owned(), line.to_owned())];
+    }
+    if deploy.left_out_routes.is_empty() {
+        return Vec::new();
+    }
+
+    let names = list(deploy.left_out_routes.iter().map(|it| routes::display(it)), usize::MAX);
+    let patterns = BTreeSet::from_iter(deploy.left_out_routes.iter().map(|it| routes::pattern(it)));
+    let what = format!(
+        "Left out, because they may act for a visitor: {names}. To have them tried, remove those that change something from this line, and add it:"
+    );
+    vec![(what, declaration(&Vec::from_iter(patterns.iter().map(String::as_str)), how))]
 }
 
 /// Says so if replies were compared without their types.

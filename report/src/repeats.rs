@@ -29,7 +29,8 @@ impl Declaring {
     }
 }
 
-fn declaration(patterns: &[&str], how: Declaring) -> String {
+/// The line that declares methods or paths safe.
+pub fn declaration(patterns: &[&str], how: Declaring) -> String {
     match how {
         Declaring::InFile => format!("safe = {patterns:?}"),
         Declaring::WithFlag => format!("--safe '{}'", patterns.join(",")),
@@ -70,7 +71,7 @@ pub fn is_http(spec: &WardSpec) -> bool {
 }
 
 fn sent_once_in_http(spec: &WardSpec, how: Declaring) -> String {
-    let unsafe_ones = "all requests but GET, HEAD and OPTIONS";
+    let unsafe_ones = "all requests but GET, HEAD and OPTIONS, and addresses with a token";
     if !spec.once.is_empty() {
         return one_line(&format!("{unsafe_ones}, and all to {}", list(&spec.once, MAX_NAMED)));
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use wardkeep_proto::{
+    protocol::http::routes,
     requests::{SLOW, query::SHORT_ID, time, totals, would_have_words},
     v1::{
         AttemptEnding, AttemptReason, Fleet, NotHedged, ReplyStatus, RequestAttempt, RequestOutcome,
@@ -13,6 +14,7 @@ use wardkeep_proto::{
 use crate::{
     format::{short_duration, some},
     names::short_name,
+    repeats::{Declaring, declaration},
     words::{Tone, code_name, word},
 };
 
@@ -57,6 +59,19 @@ pub fn runs(record: &RequestRecord) -> usize {
 pub fn not_hedged(record: &RequestRecord) -> Option<NotHedged> {
     let is_known = record.not_hedged() != NotHedged::Unspecified;
     (is_known && time(record.took) >= SLOW).then_some(record.not_hedged())
+}
+
+/// The line that would let a request like this one be hedged. `None` if its verb says that it writes.
+pub fn line_to_hedge(record: &RequestRecord) -> Option<String> {
+    if record.not_hedged() != NotHedged::NotSafe {
+        return None;
+    }
+    let pattern = match record.route.split_once(' ') {
+        Some(("GET" | "HEAD" | "OPTIONS", path)) => routes::pattern(path),
+        Some(_) => return None,
+        None => record.route.strip_prefix('/')?.to_owned(),
+    };
+    Some(declaration(&[&pattern], Declaring::InFile))
 }
 
 pub fn explain(reason: NotHedged) -> &'static str {

@@ -25,6 +25,7 @@ pub fn of_ward(
             missing_methods: missing_methods(spec, service, methods),
             copies: ward.copies.as_ref().map_or(0, |copies| copies.ready),
             repeatable: [&spec.safe[..], &spec.idempotent].concat(),
+            safe: [&spec.safe[..], &spec.safe_paths].concat(),
             once: spec.once.clone(),
             hosts: spec.hosts.clone(),
             sticky: spec.sticky,

@@ -475,7 +475,7 @@ pub fn proxy(
         file.proto_path.extend(args.methods.proto_path);
         file.protocol = args.http.protocol.or(file.protocol);
         file.once.extend(args.http.once);
-        file.trusted_proxies.extend(args.http.trusted_proxies);
+        file.trust(&args.http.trusted_proxies);
         file.probe = args.http.probe.or(file.probe);
         file.http2 |= args.http.http2;
         file.sticky |= args.http.sticky;

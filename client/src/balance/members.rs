@@ -24,6 +24,7 @@ use crate::{
         view::{COMPARED, Peer, View},
     },
     connection::AnyChannel,
+    policy::methods::Declared,
 };
 
 /// The members of a channel. A new list replaces the whole view. A member that stays at its address keeps
@@ -36,7 +37,7 @@ pub(crate) struct Members {
     view: ArcSwap<View>,
     pub(crate) published: watch::Sender<Arc<[Member]>>,
     pub(crate) turn: AtomicU64,
-    /// Grows whenever [`Self::is_declared`] may have changed.
+    /// Grows whenever [`Self::declared`] may have changed.
     pub(crate) declarations: AtomicU64,
 }
 
@@ -72,11 +73,16 @@ impl Members {
         self.view.load().peers.is_empty()
     }
 
-    /// Whether the wards that offer a method declare that it may be repeated.
-    pub(crate) fn is_declared(&self, path: &str) -> bool {
+    pub(crate) fn declared(&self, path: &str) -> Declared {
         let view = self.view.load();
         let offers = view.peers.iter().flat_map(|peer| &peer.member.offers);
-        patterns::is_declared(offers.map(|it| (&*it.service, it.ready, &it.repeatable[..])), path)
+        if patterns::is_declared(offers.clone().map(|it| (&*it.service, it.ready, &it.safe[..])), path) {
+            Declared::Safe
+        } else if patterns::is_declared(offers.map(|it| (&*it.service, it.ready, &it.repeatable[..])), path) {
+            Declared::Idempotent
+        } else {
+            Declared::Nothing
+        }
     }
 
     /// It has no connection yet.
@@ -308,6 +314,7 @@ mod tests {
     fn offer(ready: bool) -> Offer {
         Offer {
             service: "a.B".into(),
+            safe: Vec::new(),
             once: Vec::new(),
             hosts: Vec::new(),
             sticky: false,

@@ -153,7 +153,12 @@ impl RunningAttempt {
 
     /// How long this attempt may take.
     fn limit(&self) -> Option<Duration> {
-        self.call.shared.settings.attempt_timeout.filter(|_| self.call.method.plan.repeatable())
+        let plan = &self.call.method.plan;
+        if plan.repeatable() && !plan.is_sequential {
+            self.call.shared.settings.attempt_timeout
+        } else {
+            None
+        }
     }
 
     /// The span of an attempt. Names follow OpenTelemetry's conventions for RPC and gRFC A72.

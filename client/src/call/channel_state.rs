@@ -120,10 +120,8 @@ impl Shared {
         let fresh = || Arc::new(Mutex::new(Window::new(Instant::now())));
         let method = |path: &str, timings| {
             let streams_replies = declared.shapes.get(path).is_some_and(|shape| shape.server_streaming);
-            let (key, plan) = (
-                affinity::hash(path.as_bytes()),
-                declared.plan_for_wards(path, self.members.is_declared(path)),
-            );
+            let (key, plan) =
+                (affinity::hash(path.as_bytes()), declared.plan_for_wards(path, self.members.declared(path)));
             Arc::new(Method { path: path.into(), key, plan, streams_replies, timings, if_safe: None })
         };
         if std::mem::replace(declarations, latest) != latest {

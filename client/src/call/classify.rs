@@ -160,11 +160,12 @@ impl RunningAttempt {
             Some(error) if is_timeout(&error) => AttemptError::TimedOut { uri: peer.uri.clone() }.into(),
             // With OUTCOME_UNKNOWN a node asks clients not to try again, because it does not know whether the
             // method may be repeated. This client knows, so it ignores that, unless a `retryPolicy` would repeat
-            // a call that is not idempotent.
+            // a call that is not idempotent, or the attempt may still write.
             Some(error) => {
                 let plan = &self.call.method.plan;
-                let is_heeded =
-                    error.reason() != OUTCOME_UNKNOWN || plan.retry.is_some() && !plan.repeatable();
+                let is_heeded = error.reason() != OUTCOME_UNKNOWN
+                    || plan.is_sequential
+                    || plan.retry.is_some() && !plan.repeatable();
                 let pushback = pushback.filter(|_| is_heeded);
                 AttemptOutcome::Refused(error, reply, pushback)
             }

@@ -33,6 +33,8 @@ pub(crate) struct Plan {
     /// Why it is sent to one member only; `None` if it may go to several. Then the whole request is read
     /// before it is sent.
     pub(crate) once: Option<SentOnce>,
+    /// It changes something. A late attempt would undo a newer write, so none starts until the one before has certainly ended.
+    pub(crate) is_sequential: bool,
     pub(crate) policy: ReplicationPolicy,
     /// Nobody has chosen the policy.
     pub(crate) has_default_policy: bool,
@@ -61,6 +63,7 @@ impl Plan {
     fn once(why: SentOnce) -> Self {
         Self {
             once: Some(why),
+            is_sequential: false,
             policy: ReplicationPolicy::Single,
             has_default_policy: false,
             fatal: None,
@@ -70,6 +73,14 @@ impl Plan {
             unary: false,
         }
     }
+}
+
+/// What the wards that offer a method say about it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Declared {
+    Nothing,
+    Idempotent,
+    Safe,
 }
 
 /// All known methods, and what the user has declared about them.
@@ -85,6 +96,8 @@ pub(crate) struct Methods {
     pub(crate) idempotent: HashSet<String>,
     /// The same as patterns.
     pub(crate) patterns: Vec<String>,
+    /// Patterns of methods that were declared to change nothing.
+    pub(crate) safe: Vec<String>,
     /// From the service config. An entry that names a method in full declares it idempotent. An entry for a
     /// service, or for everything, applies to those of its methods that may be repeated.
     pub(crate) config: HashMap<Scope, MethodConfig>,
@@ -194,18 +207,18 @@ impl Methods {
     /// service config, only the most specific entry counts: the one for the method, its service, or
     /// everything.
     pub(crate) fn plan(&self, path: &str) -> Plan {
-        self.plan_for_wards(path, false)
+        self.plan_for_wards(path, Declared::Nothing)
     }
 
-    /// Like [`plan`](Self::plan). `is_declared`: the wards that offer the method say that it may be repeated.
-    pub(crate) fn plan_for_wards(&self, path: &str, is_declared: bool) -> Plan {
+    /// Like [`plan`](Self::plan).
+    pub(crate) fn plan_for_wards(&self, path: &str, by_wards: Declared) -> Plan {
         let service = path.trim_start_matches('/').split('/').next().unwrap_or_default();
         let of = |scope| self.config.get(&scope);
         let exact = of(Scope::Method(path.to_owned()));
         let wider = exact.or_else(|| of(Scope::Service(service.to_owned()))).or_else(|| of(Scope::All));
         let wider = wider.copied().unwrap_or_default();
         let declared = self.policies.get(path).copied();
-        let named = self.idempotent.contains(path) || exact.is_some_and(|method| method.policy.is_some());
+        let is_in_config = exact.is_some_and(|method| method.policy.is_some());
         let shape = self.shapes.get(path);
         let unary = shape.is_some_and(|shape| !shape.server_streaming);
         let retry = wider.retry.filter(|_| declared.is_none());
@@ -216,8 +229,16 @@ impl Methods {
             Some(_) => Reading::Whole,
             None => Reading::Unknown,
         };
-        let named = named || is_declared || patterns::any_matches(&self.patterns, path);
-        let idempotent = named || shape.map_or(self.assume_idempotent, |shape| shape.idempotent);
+        let is_safe = by_wards == Declared::Safe
+            || shape.is_some_and(|shape| shape.no_side_effects)
+            || patterns::any_matches(&self.safe, path);
+        let is_named = self.idempotent.contains(path) || shape.is_none() && self.assume_idempotent;
+        let idempotent = is_safe
+            || is_named
+            || is_in_config
+            || by_wards == Declared::Idempotent
+            || shape.is_some_and(|shape| shape.idempotent)
+            || patterns::any_matches(&self.patterns, path);
         if !idempotent {
             return once(SentOnce::NotIdempotent);
         }
@@ -227,11 +248,25 @@ impl Methods {
             (None, None) if retry.is_some() => (Some(ReplicationPolicy::Single), None),
             (None, None) => (self.default, None),
         };
+        let has_own_policy = declared.is_some() || is_in_config || is_named && chosen.is_some();
+        let is_sequential = !is_safe && !has_own_policy;
+        let chosen = if is_sequential { Some(ReplicationPolicy::Single) } else { chosen };
+
         let policy = chosen.unwrap_or_default();
         let has_default_policy = chosen.is_none();
         let reading =
             if matches!(policy, ReplicationPolicy::Quorum { .. }) { Reading::Whole } else { reading };
-        Plan { once: None, policy, has_default_policy, fatal, retry, timeout: wider.timeout, reading, unary }
+        Plan {
+            once: None,
+            is_sequential,
+            policy,
+            has_default_policy,
+            fatal,
+            retry,
+            timeout: wider.timeout,
+            reading,
+            unary,
+        }
     }
 }
 

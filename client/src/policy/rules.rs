@@ -53,7 +53,8 @@ pub(crate) fn of(
     }
     let (first, most) = plan.policy.width();
     let (ours, saturated) = (plan.fatal.is_none(), level == LoadLevel::Single);
-    let repeatable = Rules { repeatable: true, first, most, ours, saturated, ..once };
+    let repeatable =
+        Rules { repeatable: true, is_sequential: plan.is_sequential, first, most, ours, saturated, ..once };
     let delay = |delay| match delay {
         HedgeDelay::Percentile(p) => percentile(p).unwrap_or(HedgeDelay::COLD),
         HedgeDelay::Fixed(delay) => delay,
@@ -127,6 +128,8 @@ pub(crate) fn of(
 pub(crate) struct Rules {
     /// Whether the request may be sent to several members.
     pub(crate) repeatable: bool,
+    /// See [`Plan::is_sequential`].
+    pub(crate) is_sequential: bool,
     /// Copies sent at once.
     pub(crate) first: usize,
     /// The most copies. Those that were withdrawn, never reached a member, or met a silent one do not count.
@@ -196,7 +199,7 @@ impl Rules {
 
     /// Why a call with so many attempts could get no hedge, however late it were.
     pub(crate) fn why_never_hedged(&self, attempts: usize, has_equals: bool) -> Option<NotHedged> {
-        if !self.repeatable {
+        if !self.repeatable || self.is_sequential {
             Some(NotHedged::NotSafe)
         } else if self.session.is_some() {
             Some(NotHedged::Session)

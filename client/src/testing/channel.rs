@@ -86,6 +86,7 @@ impl Pilot {
     /// Creates a channel with this policy and this number of members.
     pub fn new(policy: ReplicationPolicy, hedging_limits: HedgingLimits, members: usize) -> Self {
         let plan = Plan {
+            is_sequential: false,
             once: None,
             policy,
             has_default_policy: false,

@@ -127,12 +127,13 @@ pub struct WardEntry {
     /// another `user`, `false`.
     pub(crate) proxy: Option<bool>,
     /// Patterns of methods without side effects, such as `*/Get*`. They are hedged, repeated, and shadowed in
-    /// a deploy. Needs `serve`.
+    /// a deploy. For HTTP: patterns of paths, such as `/items/*`, whose `GET`s change nothing, even with a token or a
+    /// cookie. Needs `serve`.
     #[serde(default, deserialize_with = "patterns")]
     #[schemars(schema_with = "value_schemas::list")]
     pub(crate) safe: Vec<String>,
-    /// Patterns of methods that may be carried out more than once. They are hedged and repeated. Needs
-    /// `serve`.
+    /// Patterns of methods that may be carried out more than once. They are retried when the earlier attempt has
+    /// certainly ended, and are not hedged. Needs `serve`.
     #[serde(default, deserialize_with = "patterns")]
     #[schemars(schema_with = "value_schemas::list")]
     pub(crate) idempotent: Vec<String>,
@@ -201,8 +202,9 @@ pub(crate) struct ServeEntry {
     pub(crate) address: Option<String>,
     /// It listens on a free port, which is in `PORT`, and not on a Unix socket.
     pub(crate) port: bool,
-    /// The program cannot run twice, so a restart stops it first. Calls wait meanwhile.
-    pub(crate) stop_first: bool,
+    /// Whether the old process ends before the new one starts, while calls wait. Its deploys then have no trial. Default:
+    /// true for one copy.
+    pub(crate) stop_first: Option<bool>,
     /// The services to offer. With `["*"]`, it needs no reflection, and gets all calls that no other ward
     /// takes. Default: all.
     pub(crate) services: Vec<String>,

@@ -110,6 +110,9 @@ pub(crate) fn facts(record: &RequestRecord) -> Table {
     if let Some(reason) = requests::not_hedged(record) {
         table.fact("no hedge", format!("{}: {}", word(reason), requests::explain(reason)));
     }
+    if let Some(line) = requests::line_to_hedge(record) {
+        table.fact("if it only reads", format!("give its ward {line}"));
+    }
 
     if !record.proxy.is_empty() {
         table.fact(

@@ -172,7 +172,7 @@ pub fn details(ward: &Ward, now: DateTime<Utc>) -> Table {
     } else {
         table.fact("services", spec.services.join(" "));
     }
-    table.fact("safe", repeats::patterns(&spec, &spec.safe));
+    table.fact("safe", repeats::patterns(&spec, &[&spec.safe[..], &spec.safe_paths].concat()));
     table.fact("idempotent", repeats::patterns(&spec, &spec.idempotent));
     table.fact(
         "sent once",

@@ -7,19 +7,20 @@ use wardkeep_proto::{
     date, timestamp,
     v1::{
         Deploy, DeployOutcome as Outcome, DeployRequest, DeployStage as Stage, DeployTarget, Event, Fleet,
-        ReleaseState, ServiceReleases, Trial, TrialOrder, Ward,
+        ReleaseState, ServiceReleases, Trial, TrialOrder, UndoCheck, Ward,
     },
 };
 use wardkeep_report::{
     names::{name_of, short_name},
     releases::{is_reachable, of_ward},
 };
-use wardkeep_server::deploys::{Subject, is_undo, is_watching, releases::judge};
+use wardkeep_server::deploys::{Subject, is_undo, is_watched, releases::judge};
 
 use super::{
     FRESH_FOR, callers, followers, is_admitting, is_follower,
     kept_release::{brought_by, keeps_rejected},
-    parts, parts_mut, place, release_command, releases, review, since, watch,
+    parts, parts_mut, place, release_command, releases, review, since,
+    watch::Watch,
 };
 
 /// Most deploys in progress, and most that are kept after their end.
@@ -34,10 +35,22 @@ const RECORDED_FOR: Duration = Duration::from_secs(12 * 3_600);
 /// What the supervisor has to do. Orders follow once the records before them are stored.
 #[derive(Clone, Debug)]
 pub(crate) enum Effect {
-    Record { deploy: Box<Deploy>, reason: String, actor: String },
+    Record {
+        deploy: Box<Deploy>,
+        reason: String,
+        actor: String,
+    },
     RecordReleases(ServiceReleases),
-    Order { node: String, order: Box<TrialOrder> },
-    Tell { node: String, releases: ServiceReleases },
+    Order {
+        node: String,
+        order: Box<TrialOrder>,
+    },
+    Tell {
+        node: String,
+        releases: ServiceReleases,
+    },
+    /// Begin the undo that a watch asks for.
+    Undo(Box<DeployRequest>),
 }
 
 #[derive(Clone, Default)]
@@ -53,6 +66,8 @@ pub(crate) struct Book {
     /// The oldest first.
     deploys: Vec<Deploy>,
     services: BTreeMap<String, Service>,
+    /// By the ID of their deploy.
+    watches: BTreeMap<String, Watch>,
     effects: Vec<Effect>,
 }
 
@@ -242,6 +257,7 @@ impl Book {
                 self.advance_one(index, fleet, now);
             }
         }
+        self.watch(fleet, now);
         let wards = Vec::from_iter(fleet.releases.iter().map(|it| &it.ward));
         wards.into_iter().for_each(|ward| self.maintain(ward, now));
         for ward in fleet.wards.iter().filter(|it| it.copies.is_some()) {
@@ -250,16 +266,31 @@ impl Book {
         }
     }
 
+    fn watch(&mut self, fleet: &Fleet, now: DateTime<Utc>) {
+        let watched = Vec::from_iter(self.deploys.iter().filter(|it| is_watched(it, &self.deploys, now)));
+        self.watches.retain(|id, _| watched.iter().any(|it| it.id == *id));
+        // The snapshot has to show the release that has passed.
+        if !self.is_described(fleet) {
+            return;
+        }
+        for deploy in watched {
+            if self.index_of_running(Subject::of(deploy)).is_some() {
+                continue;
+            }
+            let watch = self.watches.entry(deploy.id.clone()).or_insert_with(|| Watch::begin(deploy, fleet));
+            if let Some(check) = watch.suspicion(deploy, fleet, now) {
+                self.effects.push(Effect::Undo(undo_request(deploy, check).into()));
+            }
+        }
+    }
+
     fn advance_one(&mut self, index: usize, fleet: &Fleet, now: DateTime<Utc>) {
         let deploy = &mut self.deploys[index];
         let before = place(deploy);
         callers::add_up(deploy, fleet);
-        if is_watching(deploy) {
-            watch::advance(deploy, fleet, now);
-        } else {
-            super::advance(deploy, now, |node| !fleet.nodes.iter().any(|it| name_of(it) == node));
-        }
+        super::advance(deploy, now, |node| !fleet.nodes.iter().any(|it| name_of(it) == node));
         if (before.0, deploy.stage()) == (Stage::Prepare, Stage::Start)
+            && !is_undo(deploy)
             && let Subject::Ward(ward) = Subject::of(deploy)
             && let Some(why) =
                 self.services.get(ward).and_then(|it| releases::objection(&it.releases, deploy))
@@ -288,7 +319,7 @@ impl Book {
         }
     }
 
-    /// A deploy has left the stage `before`, or has begun its watch.
+    /// A deploy has left the stage `before`.
     fn update_releases(&mut self, index: usize, before: Stage, fleet: &Fleet, now: DateTime<Utc>) {
         let mut deploy = self.deploys[index].clone();
         self.update_releases_of(&mut deploy, before, fleet, now);
@@ -307,8 +338,6 @@ impl Book {
         let others = Vec::from_iter(running(fleet, &ward, deploy.from_release).filter(|it| !is_target(it)));
         self.change(&ward, now, |service| match deploy.stage() {
             Stage::Start | Stage::Roll if before == Stage::Prepare => releases::register(service, deploy),
-            Stage::Roll if is_watching(deploy) => releases::pass(service, deploy, now),
-            Stage::Back if deploy.watch_until.is_some() => releases::reopen(service, deploy),
             Stage::End => releases::conclude(service, deploy, !others.is_empty(), now),
             _ => {}
         });
@@ -408,6 +437,11 @@ impl Book {
     }
 }
 
+fn undo_request(watched: &Deploy, check: UndoCheck) -> DeployRequest {
+    let DeployRequest { ward, nodes, .. } = watched.request.clone().unwrap_or_default();
+    DeployRequest { ward, nodes, undo: true, check: Some(check), ..Default::default() }
+}
+
 /// The wards of a service that have a copy of this release.
 fn running<'a>(fleet: &'a Fleet, name: &str, number: u32) -> impl Iterator<Item = &'a Ward> {
     let runs =
@@ -428,9 +462,14 @@ fn note_copies_outside(deploy: &mut Deploy, fleet: &Fleet) {
     deploy.elsewhere.extend(new);
 }
 
+fn has_left(fleet: &Fleet, ward: &Ward) -> bool {
+    fleet.nodes.iter().any(|it| name_of(it) == ward.node && it.left)
+}
+
 fn order_for(deploy: &Deploy, target: &DeployTarget, fleet: &Fleet) -> TrialOrder {
-    let DeployRequest { candidate, undo, shadowed_methods, warm_up, share_volumes, diff, image, .. } =
-        deploy.request.clone().unwrap_or_default();
+    let DeployRequest {
+        candidate, undo, shadowed_methods, warm_up, share_volumes, diff, image, check, ..
+    } = deploy.request.clone().unwrap_or_default();
     let on_trial = fleet.nodes.iter().filter_map(|it| it.info.as_ref()).find(|it| it.name == candidate);
     let sources = if target.node == candidate { &deploy.targets[1..] } else { &[] };
     let ends = deploy.targets.first().into_iter().chain(deploy.targets.last());
@@ -451,6 +490,14 @@ fn order_for(deploy: &Deploy, target: &DeployTarget, fleet: &Fleet) -> TrialOrde
         diff,
         image: if follows { target.image.clone() } else { image },
         follows,
+        is_only_node: fleet
+            .wards
+            .iter()
+            .filter(|it| short_name(it) == target.ward && !has_left(fleet, it))
+            .count()
+            <= 1,
+        stops_first: deploy.stops_first && !follows,
+        check,
         requests: Vec::new(),
         own_requests: true,
         release_command: release_command::order(deploy, target).into(),

@@ -327,7 +327,10 @@ fn signs(deploy: &Deploy) -> Vec<Sign> {
         add(node, ALL_METHODS, of_shadow.into_iter().chain([failures(canary)]).collect());
     }
     for (target, trial) in trials(deploy) {
-        for method in trial.rolled.iter().filter(|_| target.stage() == DeployStage::Roll) {
+        let is_judged = |it: &&MethodTrial| {
+            target.stage() == DeployStage::Roll && !deploy.failed_before.contains(&it.name)
+        };
+        for method in trial.rolled.iter().filter(is_judged) {
             add(&target.node, &method.name, vec![failures(&[in_roll(method, deploy)])]);
         }
         add(&target.node, ALL_METHODS, trial.usage.iter().filter_map(memory).collect());

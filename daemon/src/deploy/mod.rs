@@ -6,7 +6,7 @@
 //! needs none of the old files.
 //!
 //! [`plan`] has the order of the stages, [`progress`] says when one is over, and [`evidence`] whether the counts show a
-//! worse release, also for its [`callers`]. [`watch`] keeps a deploy open after its roll. [`review`] waits for the owner's
+//! worse release, also for its [`callers`]. [`watch`] follows a release that has passed, and [`undo_check`] judges its way back. [`review`] waits for the owner's
 //! word on changes, and [`release_command`] orders a migration. [`followers`] are the workers that get the release, too.
 //!
 //! [`book`] has all deploys of a fleet and the [`releases`] of its services, and says what to record and to order.
@@ -29,8 +29,9 @@ mod review;
 #[cfg(test)]
 mod simulation;
 pub(crate) mod undo;
+mod undo_check;
 mod warm_up;
-mod watch;
+pub(crate) mod watch;
 
 use std::time::Duration;
 
@@ -46,8 +47,9 @@ use wardkeep_proto::{
 use wardkeep_report::words::word;
 use wardkeep_server::deploys::{
     counts::{compared_of_callers, new_calls, sum},
-    is_undo, is_watching,
+    is_undo,
     releases::is_same,
+    undo_check,
 };
 
 use self::{
@@ -200,7 +202,6 @@ pub(crate) fn advance(deploy: &mut Deploy, now: DateTime<Utc>, is_forgotten: imp
     match deploy.stage() {
         Stage::End | Stage::Unspecified => {}
         Stage::Back => go_back(deploy, now, is_forgotten),
-        _ if is_watching(deploy) => {}
         _ => {
             add_up(deploy);
             release_command::update(deploy, now);
@@ -212,12 +213,11 @@ pub(crate) fn advance(deploy: &mut Deploy, now: DateTime<Utc>, is_forgotten: imp
     before != place(deploy)
 }
 
-fn place(deploy: &Deploy) -> (Stage, u32, u32, bool, ReleaseCommandState, usize) {
+fn place(deploy: &Deploy) -> (Stage, u32, u32, ReleaseCommandState, usize) {
     (
         deploy.stage(),
         deploy.current,
         deploy.attempt,
-        deploy.watch_until.is_some(),
         release_command::state(deploy),
         parts(deploy).filter(|it| it.rolled).count(),
     )
@@ -235,6 +235,9 @@ fn add_up(deploy: &mut Deploy) {
     deploy.skipped_routes = trials().flat_map(|it| it.skipped_routes.clone()).collect();
     deploy.skipped_routes.sort_unstable();
     deploy.skipped_routes.dedup();
+    deploy.left_out_routes = trials().flat_map(|it| it.left_out_routes.clone()).collect();
+    deploy.left_out_routes.sort_unstable();
+    deploy.left_out_routes.dedup();
     if let Some(compared) = trials().find(|it| it.schemas_compared) {
         deploy.schemas_compared = true;
         deploy.schema_changes.clone_from(&compared.schema_changes);
@@ -258,8 +261,11 @@ fn add_coverage(sum: Coverage, later: Coverage) -> Coverage {
 }
 
 fn go_on(deploy: &mut Deploy, now: DateTime<Utc>) -> Result<(), Stop> {
+    if deploy.stage() == Stage::Prepare {
+        deploy.stops_first = deploy.targets.iter().flat_map(|it| &it.trial).any(|it| it.stops_first);
+    }
     let plan = Plan::of(deploy);
-    if is_undo(deploy) {
+    if is_undo(deploy) && undo_check(deploy).is_none() {
         leave_out_lost_nodes(deploy, now);
     }
     check_nodes(deploy, now)?;
@@ -273,31 +279,51 @@ fn go_on(deploy: &mut Deploy, now: DateTime<Utc>) -> Result<(), Stop> {
         begin_attempt(deploy, now);
         return Ok(());
     }
-    if !have_obeyed(deploy, now)? || !is_stage_over(deploy, &plan, &findings, now)? {
+    if !have_obeyed(deploy, now)? {
         return Ok(());
     }
+    let is_over = match deploy.stage() {
+        Stage::Prepare => is_prepared(deploy, plan.kind, now)?,
+        _ => is_stage_over(deploy, &plan, &findings, now)?,
+    };
+    if !is_over {
+        return Ok(());
+    }
+
     let (stage, current) = next_stage(deploy, plan.kind);
-    if deploy.stage() == Stage::Prepare {
-        order_targets(deploy);
-        if plan.kind == Kind::Ward {
-            files::check_all_have_them(deploy).map_err(|why| Stop(Outcome::Aborted, why))?;
-        }
-    }
-    let is_turn_of_followers =
-        if plan.kind == Kind::Undo { stage == Stage::End } else { stage == Stage::Roll };
+    // Otherwise calls would wait for each follower to finish its work.
+    let is_turn_of_followers = stage == if plan.kind == Kind::Ward { Stage::Roll } else { Stage::End };
     if is_turn_of_followers && followers::roll_next(deploy, now) {
-        return Ok(());
-    }
-    if stage == Stage::End && !plan.watch.is_zero() {
-        deploy.watch_until = Some(timestamp(now + plan.watch));
-        deploy.stage_since = Some(timestamp(now));
         return Ok(());
     }
     if stage == Stage::End {
         deploy.set_outcome(Outcome::Passed);
+        let can_go_back = deploy.targets.iter().any(|it| !it.unchanged && !it.in_place);
+        if matches!(plan.kind, Kind::Ward | Kind::StopFirst) && can_go_back && !plan.watch.is_zero() {
+            deploy.watch_until = Some(timestamp(now + plan.watch));
+        }
     }
     enter(deploy, stage, current, now);
     Ok(())
+}
+
+/// Fails if the nodes' files do not fit. Returns false while the operator is asked whether to go on without a way back.
+fn is_prepared(deploy: &mut Deploy, kind: Kind, now: DateTime<Utc>) -> Result<bool, Stop> {
+    order_targets(deploy);
+    if matches!(kind, Kind::Ward | Kind::StopFirst) {
+        files::check_all_have_them(deploy).map_err(|why| Stop(Outcome::Aborted, why))?;
+    }
+    let is_accepted = deploy.request.as_ref().is_some_and(|it| it.accept_no_undo);
+    if kind != Kind::StopFirst || is_accepted || !deploy.targets.iter().any(|it| it.in_place && !it.unchanged)
+    {
+        return Ok(true);
+    }
+    if review::ask(deploy, now) {
+        return Ok(false);
+    }
+    let why =
+        "the files of the old release are gone, so there would be no way back; to go on all the same, add -y";
+    Err(Stop(Outcome::Aborted, why.to_owned()))
 }
 
 fn next_stage(deploy: &Deploy, kind: Kind) -> (Stage, usize) {
@@ -424,7 +450,11 @@ fn check_nodes(deploy: &Deploy, now: DateTime<Utc>) -> Result<(), Stop> {
     for part @ DeployTarget { node, ward, trial, heard_at, .. } in needed(deploy) {
         match trial {
             Some(Trial { failure, .. }) if !failure.is_empty() => {
-                return Err(Stop(Outcome::Worse, format!("the new release has failed on {node}: {failure}")));
+                let which = if is_undo(deploy) { "earlier" } else { "new" };
+                return Err(Stop(
+                    Outcome::Worse,
+                    format!("the {which} release has failed on {node}: {failure}"),
+                ));
             }
             Some(Trial { obstacle, .. }) if !obstacle.is_empty() => {
                 let with = if is_follower(deploy, part) { format!(" with {ward}") } else { String::new() };

@@ -7,7 +7,7 @@ use wardkeep_proto::{
     v1::{Deploy, DeployRequest, DeployStage as Stage},
 };
 use wardkeep_server::{
-    deploys::{Subject, is_undo},
+    deploys::{Subject, is_undo, undo_check},
     wire::to_duration,
 };
 
@@ -15,6 +15,9 @@ use wardkeep_server::{
 pub(super) const CALLS: u32 = 300;
 const WITHIN: Duration = Duration::from_secs(120);
 const WARM_UP: Duration = Duration::from_secs(2);
+
+/// Long enough for the first writes of a quiet site. A later fault is less likely to be the release's.
+const WATCH: Duration = Duration::from_mins(10);
 
 /// The next supervisor recalls the deploys of one day.
 const LONGEST_WATCH: Duration = Duration::from_secs(86_400);
@@ -26,6 +29,10 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 pub(super) enum Kind {
     /// A new release of a ward.
     Ward,
+    /// A new release of a ward that cannot run twice. Its stage START only runs the release command.
+    StopFirst,
+    /// The earlier release of a ward, after a canary has shown that it works where the watched one fails.
+    UndoOnTrial,
     /// The earlier release of a ward, without a trial.
     Undo,
     /// A node on trial. It is the first target, and the others send it their calls.
@@ -36,7 +43,14 @@ impl Kind {
     pub(super) fn of(deploy: &Deploy) -> Self {
         match Subject::of(deploy) {
             Subject::Node(_) => Self::Node,
+            Subject::Ward(_)
+                if !deploy.stops_first
+                    && undo_check(deploy).is_some_and(|it| !it.failing_methods.is_empty()) =>
+            {
+                Self::UndoOnTrial
+            }
             Subject::Ward(_) if is_undo(deploy) => Self::Undo,
+            Subject::Ward(_) if deploy.stops_first => Self::StopFirst,
             Subject::Ward(_) => Self::Ward,
         }
     }
@@ -46,13 +60,15 @@ impl Kind {
         let is_last = current + 1 >= targets;
         match (self, stage) {
             (Self::Undo, Stage::Prepare) => (Stage::Roll, 0),
-            (Self::Ward | Self::Node, Stage::Prepare) => (Stage::Start, 0),
+            (_, Stage::Prepare) => (Stage::Start, 0),
+            (Self::StopFirst, Stage::Start) | (Self::UndoOnTrial, Stage::Canary) => (Stage::Roll, 0),
+            (Self::UndoOnTrial, Stage::Start) => (Stage::Canary, 0),
             (Self::Ward | Self::Node, Stage::Start) => (Stage::Shadow, current),
             (Self::Node, Stage::Shadow) => (Stage::Roll, 0),
             (Self::Ward, Stage::Shadow) => (Stage::Canary, current),
             (Self::Ward, Stage::Canary) if is_last => (Stage::Roll, 0),
             (Self::Ward, Stage::Canary) => (Stage::Start, current + 1),
-            (Self::Ward | Self::Undo, Stage::Roll) if !is_last => (Stage::Roll, current + 1),
+            (_, Stage::Roll) if self != Self::Node && !is_last => (Stage::Roll, current + 1),
             _ => (Stage::End, current),
         }
     }
@@ -66,7 +82,7 @@ pub(super) struct Plan {
     pub(super) within: Duration,
     pub(super) warm_up: Duration,
     pub(super) allow_unproven: bool,
-    /// Zero: it ends with its roll.
+    /// For how long its release is watched afterwards.
     pub(super) watch: Duration,
 }
 
@@ -79,7 +95,7 @@ impl Plan {
             within: to_duration(request.within).unwrap_or_default(),
             warm_up: to_duration(request.warm_up).unwrap_or_default(),
             allow_unproven: request.allow_unproven,
-            watch: to_duration(request.watch).unwrap_or_default().min(LONGEST_WATCH),
+            watch: to_duration(request.watch).unwrap_or(WATCH).min(LONGEST_WATCH),
         }
     }
 }

@@ -10,7 +10,10 @@ use wardkeep_proto::v1::{Deploy, DeployStage as Stage, DeployTarget};
 use wardkeep_report::format::count;
 use wardkeep_server::deploys::counts::{all_compared, compared_of_callers, new_calls};
 
-use super::plan::{CALLS, Kind, PATIENCE, Plan};
+use super::{
+    plan::{CALLS, Kind, PATIENCE, Plan},
+    undo_check,
+};
 
 /// After its warm-up, the first candidate is shadowed for at least so long.
 const FIRST_SHADOW_FOR: Duration = Duration::from_secs(4);
@@ -75,8 +78,10 @@ pub(super) fn of(deploy: &Deploy, plan: &Plan, age: Duration, doubt: Option<&str
     let is_later = deploy.current > 0;
     let need = match (plan.kind, deploy.stage()) {
         (_, Stage::Shadow) => of_shadow(deploy, plan, target, age),
+        (Kind::UndoOnTrial, Stage::Canary) => return undo_check::progress(deploy, age),
+        (Kind::Undo, Stage::Roll) if !is_later => return undo_check::progress(deploy, age),
         (_, Stage::Canary) => of_canary(deploy, plan, target, is_later),
-        (Kind::Ward, Stage::Roll) => {
+        (Kind::Ward | Kind::StopFirst, Stage::Roll) => {
             let least = if doubt.is_some() { PATIENCE } else { WATCH_FOR };
             return if age < least { Progress::Waiting } else { Progress::Done };
         }

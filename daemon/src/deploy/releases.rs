@@ -188,22 +188,13 @@ fn set_state(release: &mut ServiceRelease, state: State, deploy: &Deploy, now: D
 }
 
 /// All nodes of a deploy have rolled.
-pub(super) fn pass(service: &mut ServiceReleases, deploy: &Deploy, now: DateTime<Utc>) {
+fn pass(service: &mut ServiceReleases, deploy: &Deploy, now: DateTime<Utc>) {
     service.on_trial = 0;
     service.has_gone_back = false;
     let Some(release) = get(service, deploy.to_release) else { return };
     set_state(release, State::Passed, deploy, now);
     release.rejected_on.retain(|node| !deploy.targets.iter().any(|it| it.node == *node));
     service.current = deploy.to_release;
-}
-
-/// A deploy goes back during its watch, so its release has not passed after all.
-pub(super) fn reopen(service: &mut ServiceReleases, deploy: &Deploy) {
-    if let Some(release) = get(service, deploy.to_release).filter(|it| it.deploy == deploy.id) {
-        release.set_state(State::Untried);
-        service.current = deploy.from_release;
-    }
-    put_on_trial(service, deploy);
 }
 
 /// Notes how a deploy has ended. `runs_elsewhere`: nodes that are not among its targets run the release that it has undone.

@@ -1,9 +1,12 @@
-//! A deploy puts the changes of a release to its operator, once.
+//! A deploy puts one question to its operator: about the changes of a release, or about going on without a way back.
 
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
-use wardkeep_proto::{date, timestamp, v1::Deploy};
+use wardkeep_proto::{
+    date, timestamp,
+    v1::{Deploy, DeployStage},
+};
 
 use super::{LONGEST_ORDER, since};
 
@@ -21,9 +24,14 @@ pub(super) fn ask(deploy: &mut Deploy, now: DateTime<Utc>) -> bool {
 
 /// The operator is there, and may have decided. Returns whether that is the answer to an open question.
 pub(super) fn attend(deploy: &mut Deploy, accept: Option<bool>, now: DateTime<Utc>) -> bool {
+    let is_about_way_back = deploy.stage() == DeployStage::Prepare;
     let (Some(request), Some(until)) = (&mut deploy.request, &mut deploy.asks_until) else { return false };
     *until = timestamp(now + UNATTENDED);
     let Some(accept) = accept else { return false };
-    request.accept_changes = accept;
+    if is_about_way_back {
+        request.accept_no_undo = accept;
+    } else {
+        request.accept_changes = accept;
+    }
     std::mem::take(&mut request.ask)
 }

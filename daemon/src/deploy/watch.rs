@@ -1,56 +1,153 @@
-//! `--watch`: a deploy stays open after its roll, and goes back if the service begins to fail.
+//! Watches a release after its deploy has passed, because no trial tries every write.
 //!
-//! What is not the release's fault does not count: a node that is lost, one process that is killed, and failures that an
-//! earlier release has at the same time. A follower has no calls to be judged by, so each of its crashes counts.
+//! It only suspects. The [`undo_check`](super::undo_check) finds out whether the earlier release does better.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use chrono::{DateTime, Utc};
 use wardkeep_proto::{
     date,
-    v1::{Deploy, DeployOutcome as Outcome, DeployStage as Stage, Fleet, Ward, WardState},
+    v1::{CallResults, Deploy, DeployTarget, Fleet, UndoCheck, Ward, WardState},
 };
 use wardkeep_report::{
+    format::list,
     names::{path, short_name},
     releases::others_fail_too,
-    services::Service,
+    services::short_method,
 };
 
-use super::{Stop, enter, followers, judge, stop};
+use super::kept_release::kept;
 
 /// One restart may be an accident.
 const RESTARTS: u32 = 2;
 
-/// Ends the watch, or makes the deploy go back, if that is due.
-pub(super) fn advance(deploy: &mut Deploy, fleet: &Fleet, now: DateTime<Utc>) {
-    if !others_fail_too(deploy, fleet) {
-        if let Some(why) = followers::failure(deploy).or_else(|| trouble(deploy, fleet, now)) {
-            return stop(deploy, Outcome::Worse, format!("after the rollout, {why}"), now);
-        }
-        if let Err(Stop(outcome, why)) = judge(deploy) {
-            return stop(deploy, outcome, format!("after the rollout, {why}"), now);
+/// So may two failed calls.
+const FAILURES: u64 = 3;
+
+/// The least time between two checks. Each gives some calls to the earlier release.
+const CHECK_INTERVAL: Duration = Duration::from_mins(1);
+
+/// The calls of a method at one node that have succeeded, and those that have failed by the ward's own fault.
+#[derive(Clone, Copy, Default)]
+struct Totals {
+    answers: u64,
+    failures: u64,
+}
+
+impl Totals {
+    fn of(results: &CallResults) -> Self {
+        Self {
+            answers: results.calls_total.saturating_sub(results.failures_total),
+            failures: results.failures_total.saturating_sub(results.excused_total),
         }
     }
-    if date(deploy.watch_until).is_some_and(|until| now >= until) {
-        deploy.set_outcome(Outcome::Passed);
-        enter(deploy, Stage::End, deploy.current as usize, now);
+
+    fn since(self, before: Self) -> Self {
+        Self {
+            answers: self.answers.saturating_sub(before.answers),
+            failures: self.failures.saturating_sub(before.failures),
+        }
     }
 }
 
-fn trouble(deploy: &Deploy, fleet: &Fleet, now: DateTime<Utc>) -> Option<String> {
-    let is_target =
-        |ward: &&Ward| deploy.targets.iter().any(|it| it.node == ward.node && it.ward == short_name(ward));
-    let wards =
-        Vec::from_iter(fleet.wards.iter().filter(is_target).filter(|it| it.state() != WardState::Unknown));
-    let keeps_ending = |ward: &&&Ward| {
-        let has_restarted =
-            ward.recent_restarts >= RESTARTS && date(ward.started_at) > date(deploy.stage_since);
-        let copies_fail = ward.copies.as_ref().is_some_and(|it| it.keep_failing || it.cannot_start);
-        has_restarted || copies_fail || ward.state() == WardState::Quarantined
-    };
-    if let Some(ward) = wards.iter().find(keeps_ending) {
-        return Some(format!("the processes of {} keep failing", path(ward)));
+/// What is remembered of one watch. A new supervisor begins it again.
+#[derive(Clone)]
+pub(super) struct Watch {
+    /// By node and method. What was counted until then is not the release's alone.
+    at_start: BTreeMap<(String, String), Totals>,
+    checked_at: Option<DateTime<Utc>>,
+}
+
+/// The wards that still have the release which the deploy has given them.
+fn wards<'a>(parts: &'a [DeployTarget], release: u32, fleet: &'a Fleet) -> impl Iterator<Item = &'a Ward> {
+    fleet.wards.iter().filter(move |ward| {
+        let part = parts.iter().find(|it| it.node == ward.node && it.ward == short_name(ward));
+        let number = part.map(|it| if it.to_release > 0 { it.to_release } else { release });
+        ward.state() != WardState::Unknown && number.is_some() && number == kept(ward).map(|it| it.number)
+    })
+}
+
+fn methods(ward: &Ward) -> impl Iterator<Item = &CallResults> {
+    ward.results.iter().flat_map(|it| &it.methods)
+}
+
+/// The paths of the methods of a service that fail now.
+pub(crate) fn failing_methods(service: &str, fleet: &Fleet) -> Vec<String> {
+    let all = fleet.wards.iter().filter(|it| short_name(it) == service).flat_map(methods);
+    let failing = all.filter(|it| it.failing_since.is_some() || it.failed_in_a_row > 0);
+    BTreeSet::from_iter(failing.map(|it| it.name.clone())).into_iter().collect()
+}
+
+impl Watch {
+    pub(super) fn begin(deploy: &Deploy, fleet: &Fleet) -> Self {
+        let mut at_start = BTreeMap::new();
+        for ward in wards(&deploy.targets, deploy.to_release, fleet) {
+            at_start.extend(methods(ward).map(|it| ((ward.node.clone(), it.name.clone()), Totals::of(it))));
+        }
+        Self { at_start, checked_at: None }
     }
-    let service = Service { name: short_name(wards.first()?), wards };
-    // The deploy may be an attempt to mend that.
-    let is_older = service.failing_since().is_some_and(|since| Some(since) < date(deploy.started_at));
-    if is_older { None } else { service.failure(now) }
+
+    /// The undo to try now, if the release fails.
+    pub(super) fn suspicion(
+        &mut self,
+        deploy: &Deploy,
+        fleet: &Fleet,
+        now: DateTime<Utc>,
+    ) -> Option<UndoCheck> {
+        // Without a canary, visitors notice each check.
+        let is_too_soon = self.checked_at.is_some_and(|at| deploy.stops_first || now < at + CHECK_INTERVAL);
+        if is_too_soon || others_fail_too(deploy, fleet) {
+            return None;
+        }
+
+        let failing_methods = self.failing_methods(deploy, fleet);
+        let why = match list(failing_methods.iter().map(|it| short_method(it)), 3) {
+            names if !failing_methods.is_empty() => format!("the new release fails {names}"),
+            _ => crashes(deploy, fleet)?,
+        };
+        self.checked_at = Some(now);
+        Some(UndoCheck { deploy: deploy.id.clone(), why, failing_methods })
+    }
+
+    fn failing_methods(&self, deploy: &Deploy, fleet: &Fleet) -> Vec<String> {
+        let mut failing = BTreeSet::new();
+        for ward in wards(&deploy.targets, deploy.to_release, fleet) {
+            for method in methods(ward).filter(|it| !deploy.failed_before.contains(&it.name)) {
+                let before = self.at_start.get(&(ward.node.clone(), method.name.clone())).copied();
+                let Totals { answers, failures } = Totals::of(method).since(before.unwrap_or_default());
+                let fails_now =
+                    method.failing_since.is_some() || u64::from(method.failed_in_a_row) >= FAILURES;
+                if !fails_now || failures < FAILURES {
+                    continue;
+                }
+                // It has worked with this release, so the cause is likely elsewhere. Only a canary could tell at no cost.
+                if answers > 0 && deploy.stops_first && !is_asked_for(deploy) {
+                    return Vec::new();
+                }
+                failing.insert(method.name.clone());
+            }
+        }
+        failing.into_iter().collect()
+    }
+}
+
+fn is_asked_for(deploy: &Deploy) -> bool {
+    deploy.request.as_ref().is_some_and(|it| it.watch.is_some())
+}
+
+fn crashes(deploy: &Deploy, fleet: &Fleet) -> Option<String> {
+    let keeps_ending = |ward: &Ward, restarts: u32| {
+        let has_restarted =
+            ward.recent_restarts >= restarts && date(ward.started_at) > date(deploy.stage_since);
+        has_restarted || ward.copies.as_ref().is_some_and(|it| it.keep_failing || it.cannot_start)
+    };
+    let of_service = wards(&deploy.targets, deploy.to_release, fleet).find(|it| keeps_ending(it, RESTARTS));
+    // A worker has no calls by which the earlier release could show that it does better.
+    let followers = if is_asked_for(deploy) { &deploy.followers[..] } else { &[] };
+    let ward =
+        of_service.or_else(|| wards(followers, deploy.to_release, fleet).find(|it| keeps_ending(it, 1)))?;
+    Some(format!("the processes of {} keep failing", path(ward)))
 }

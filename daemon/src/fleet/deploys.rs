@@ -16,7 +16,7 @@ use wardkeep_report::{
     releases, services,
     words::word,
 };
-use wardkeep_server::deploys::{Subject, is_undo};
+use wardkeep_server::deploys::{Subject, is_undo, undo_check};
 use wardkeep_steward::{Cause, Event, Phase, WardId};
 
 use crate::{
@@ -107,6 +107,16 @@ impl Fleet {
         let supplied_requests = supplied.len() as u32;
         let mut begun = deploy::begin(new_id().to_string(), request, targets, now);
         deploy::add_followers(&mut begun, followers);
+        begun.failed_before = match undo_check(&begun) {
+            Some(check) => self
+                .deploys
+                .deploys()
+                .iter()
+                .filter(|it| it.id == check.deploy)
+                .flat_map(|it| it.failed_before.clone())
+                .collect(),
+            None => deploy::watch::failing_methods(Subject::of(&begun).name(), &self.snapshots.latest()),
+        };
         let id = begun.id.clone();
         self.deploy_contents.begin(&id, supplied);
         self.deploys.begin(
@@ -274,6 +284,7 @@ impl Fleet {
                     self.add_deploy_event(v1::Event { releases: Some(service.into()), ..event });
                 }
                 Effect::Order { node, order } => self.order_trial(&node, *order),
+                Effect::Undo(request) => self.undo_for_watch(*request),
                 Effect::Tell { node, releases } => {
                     self.command(
                         &node,
@@ -282,6 +293,16 @@ impl Fleet {
                     );
                 }
             }
+        }
+    }
+
+    fn undo_for_watch(&mut self, request: v1::DeployRequest) {
+        let ward = request.ward.clone();
+        let why = request.check.as_ref().map(|it| it.why.clone()).unwrap_or_default();
+        let cause = Cause::because(format!("after the rollout, {why}"));
+        if let Err(error) = self.start_deploy(request, &cause, String::new()) {
+            let text = format!("deploy of {ward}: {}, but it cannot go back: {error}", cause.reason);
+            self.add_deploy_event(new_event(v1::EventKind::Deploy, "", &ward, text));
         }
     }
 
@@ -302,7 +323,7 @@ impl Fleet {
     }
 
     fn order_trial(&mut self, node: &str, mut order: v1::TrialOrder) {
-        if order.stage() == Stage::Shadow {
+        if matches!(order.stage(), Stage::Prepare | Stage::Shadow) {
             order.requests = self.deploy_contents.requests(&order.deploy);
         }
         let cause = Cause::because(format!("stage {} of a deploy", word(order.stage())));

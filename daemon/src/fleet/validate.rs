@@ -93,7 +93,9 @@ pub(crate) fn ward(spec: &v1::WardSpec) -> Result<(), String> {
     check_count("methods of one ward", spec.sent_once.len(), MOST_LISTED_METHODS)?;
     spec.methods.iter().chain(&spec.sent_once).try_for_each(|method| plain("method", method))?;
     [&spec.safe, &spec.idempotent].into_iter().try_for_each(|it| wardkeep_proto::patterns::check(it))?;
-    wardkeep_proto::protocol::http::check_paths(&spec.once)?;
+    [&spec.once, &spec.safe_paths]
+        .into_iter()
+        .try_for_each(|it| wardkeep_proto::protocol::http::check_paths(it))?;
     if !spec.release_with.is_empty() {
         wardkeep_server::wire::check_name("ward", &spec.release_with)?;
     }

@@ -116,7 +116,7 @@ impl Service {
     }
 
     /// Says why its containers cannot be replaced now.
-    pub(crate) fn check_deploy(&self, order: &TrialOrder) -> Result<(), String> {
+    pub(crate) fn check_deploy(&self, order: &TrialOrder, stops_first: bool) -> Result<(), String> {
         if let Some(why) = &self.exclusive {
             let what = if order.follows { "be replaced" } else { "run twice" };
             return Err(format!("it cannot {what}, because {why}"));
@@ -125,7 +125,7 @@ impl Service {
             return Err("none of its containers runs; start them with compose".to_owned());
         }
 
-        let has_trial = !order.undo && !order.follows;
+        let has_trial = !order.undo && !order.follows && !stops_first;
         match &self.writable {
             Some(path) if has_trial && !order.share_volumes => Err(format!(
                 "the new release would write to the volume at {path} beside the old one, before it has passed; if that is safe, add --share-volumes"

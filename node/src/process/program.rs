@@ -62,7 +62,8 @@ pub struct Program {
     pub(crate) serve: Option<Serve>,
     pub(crate) workers: Option<usize>,
     pub(crate) max_wait: Option<Duration>,
-    pub(crate) stop_first: bool,
+    /// `None`: if it has one copy.
+    pub(crate) stop_first: Option<bool>,
     pub(crate) describe: Option<std::sync::Arc<dyn Describe>>,
     pub(crate) protocol: Protocol,
     pub(crate) engine: Option<std::sync::Arc<dyn Engine>>,
@@ -135,7 +136,7 @@ impl Program {
             serve: None,
             workers: None,
             max_wait: None,
-            stop_first: false,
+            stop_first: None,
             describe: None,
             protocol: Protocol::Grpc,
             engine: None,
@@ -453,12 +454,30 @@ impl Program {
         self
     }
 
-    /// Says that a program that [serves](Self::serves) cannot run twice, for example because it locks its data. A restart then
-    /// stops it first, and calls wait for the new process.
+    /// Says that a program that [serves](Self::serves) cannot run twice on a node. With one copy, a restart stops it first
+    /// anyway, and calls wait for the new process. With this, its deploys have no trial even if several nodes have it.
     #[must_use]
     pub fn stop_first(mut self) -> Self {
-        self.stop_first = true;
+        self.stop_first = Some(true);
         self
+    }
+
+    /// Says that the only copy of a program that [serves](Self::serves) may run twice for a while: it keeps no data, sessions or
+    /// timers in its memory. A restart then starts the new process first, and a deploy has a trial.
+    #[must_use]
+    pub fn start_first(mut self) -> Self {
+        self.stop_first = Some(false);
+        self
+    }
+
+    /// Whether the old process has to end before the new one starts, if so many copies are wanted.
+    pub(crate) fn stops_first(&self, copies: usize) -> bool {
+        self.cannot_run_twice() || self.stop_first.is_none() && copies <= 1 && self.protocol != Protocol::None
+    }
+
+    pub(crate) fn cannot_run_twice(&self) -> bool {
+        self.stop_first == Some(true)
+            || self.serve.as_ref().is_some_and(|it| matches!(it.listen, Listen::Fixed(_)))
     }
 
     /// Refuses a call that has waited in the ward's queue for this long. Default: 30 s, or no limit if the ward has a
@@ -613,7 +632,7 @@ impl Program {
                     "command has {socket}, but the program is to listen on a port; use one of the two".into(),
                 );
             }
-            if self.stop_first && serve.copies > 1 {
+            if self.stop_first == Some(true) && serve.copies > 1 {
                 return Err("stop_first is for a program that cannot run twice; remove it or `copies`".into());
             }
         }

@@ -12,7 +12,7 @@ use wardkeep_proto::endpoint::reachable;
 use wardkeep_server::upgrade::first_process::has_predecessor;
 
 use super::{
-    copies::Worker,
+    copies::{CallInProgress, Worker},
     frozen,
     health::{Event, Failure},
     offer,
@@ -247,13 +247,25 @@ impl Checks {
     }
 
     /// Whether all calls have ended, or have had their time.
-    pub(super) fn is_drained(&self, Leave { since, grace, patience, .. }: Leave) -> bool {
+    pub(super) fn is_drained(&self, Leave { since, grace, patience, is_stuck }: Leave) -> bool {
         if since.elapsed() < patience && has_predecessor() {
             return false;
         }
         let state = self.worker.state();
         // A stream may never end. But a silent copy may be in the middle of its work for one.
         let for_streams = if state.health.is_given_up() { patience } else { grace };
-        state.calls.values().all(|call| since.elapsed() >= if call.streams { for_streams } else { patience })
+        let time_for = |call: &CallInProgress| {
+            if call.is_job && !is_stuck && !grace.is_zero() && !state.health.is_given_up() {
+                self.run.time_for_last_calls()
+            } else if call.streams {
+                for_streams
+            } else if call.request.is_some() && self.run.is_exclusive() && self.run.program.engine.is_none() {
+                // It is repeated at the next process, for which others wait.
+                grace
+            } else {
+                patience
+            }
+        };
+        state.calls.values().all(|call| since.elapsed() >= time_for(call))
     }
 }

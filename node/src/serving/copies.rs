@@ -47,7 +47,7 @@ use crate::{
     overload::{CallQueue, QueueSettings},
     process::{
         ProcessStats, Standings, Started, Usage,
-        containers::{Container, Engine},
+        containers::{Container, Engine, same_run},
     },
     results::Window,
     ward::{CallProgress, Heartbeat},
@@ -92,6 +92,8 @@ pub(super) struct Worker {
 
 #[derive(Default)]
 pub(super) struct State {
+    /// Its process has ended.
+    pub(super) has_exited: bool,
     /// Set once it has been ready.
     pub(super) offer: Option<Arc<Offer>>,
     pub(super) health: Health,
@@ -150,6 +152,7 @@ pub(super) struct CallInProgress {
     pub(super) sent: Duration,
     /// It is known to be a stream, so it may never end.
     pub(super) streams: bool,
+    pub(super) is_job: bool,
     /// If it may be repeated: the ID of its request, and the number of the attempt.
     pub(super) request: Option<(Uuid, u32)>,
     pub(super) affinity: Option<Affinity>,
@@ -188,6 +191,22 @@ impl State {
 }
 
 impl Worker {
+    /// Whether a copy that has closed a connection turns out to have ended. The kernel closes it a moment before that shows.
+    pub(super) async fn ends_soon(&self) -> bool {
+        let has_ended = || match &self.place {
+            Place::Group(_) => self.state().has_exited,
+            Place::Container(engine, container) => container.get().is_some_and(|container| {
+                same_run(&engine.service().borrow(), container).is_none_or(|it| !it.state.is_alive())
+            }),
+        };
+        let ended = async {
+            while !has_ended() {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(1), ended).await.is_ok()
+    }
+
     pub(super) fn new(
         number: u64,
         place: Place,

@@ -16,7 +16,11 @@ use ::http::{Request, Response, request::Parts};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 use tonic::{Status, body::Body};
-use wardkeep_proto::{affinity::Affinity, protocol::http::message::HttpRequest};
+use wardkeep_proto::{
+    affinity::Affinity,
+    headers::{DELIVERY, find_header},
+    protocol::http::message::HttpRequest,
+};
 use wardkeep_server::boxed_service::Serve;
 
 use self::faults::History;
@@ -66,8 +70,10 @@ impl Forward {
             copies: self.copies.clone(),
             retries: self.retries.clone(),
             affinity: Affinity::read(&head.headers),
+            is_job: find_header(&head.headers, &DELIVERY).is_some(),
             head,
             may_repeat,
+            is_safe: may_repeat,
             streams,
             context,
             progress,
@@ -103,6 +109,9 @@ struct Forwarding {
     retries: Arc<Retries>,
     head: Parts,
     may_repeat: bool,
+    /// It changes nothing, so it may be repeated while a copy may still be working on it.
+    is_safe: bool,
+    is_job: bool,
     /// See [`CallInProgress`].
     streams: bool,
     affinity: Option<Affinity>,
@@ -133,6 +142,9 @@ impl Forwarding {
                 Err(fault) => fault,
             };
 
+            if self.may_repeat && !self.is_safe && fault == Fault::Closed {
+                history.may_still_run |= !Box::pin(worker.ends_soon()).await;
+            }
             match self.after_fault(&mut history, &worker, &fault, payload.can_be_sent()) {
                 ControlFlow::Continue(()) => {}
                 ControlFlow::Break(Some(reply)) => return reply,
@@ -188,6 +200,7 @@ impl Forwarding {
             progress: self.progress.clone(),
             sent: self.copies.at(now),
             streams: self.streams,
+            is_job: self.is_job,
             request: if self.may_repeat { request.map(|it| (it.request_id, it.attempt)) } else { None },
             affinity: self.affinity,
             is_overtaken: false,
@@ -208,13 +221,13 @@ impl Forwarding {
             attempt.notes.lock().sent_to(worker.number, worker.release.load(Relaxed));
         }
 
-        let has_choice = self.may_repeat && !self.is_session();
+        let has_choice = self.is_safe && !self.is_session();
         let can_move = has_choice && !self.retries.are_only_noted && payload.can_move();
         tokio::select! {
             biased;
             answer = payload.send(self, lease) => answer,
             () = self.copies.until_stopped(&worker, tried, self.sender_repeats()), if can_move => Err(Fault::Silent),
-            () = until_stream_is_lost(worker.clone(), self.may_repeat), if self.streams => Err(Fault::Closed),
+            () = until_stream_is_lost(worker.clone(), self.is_safe), if self.streams => Err(Fault::Closed),
             never = self.copies.look_for_worker(&worker), if has_choice => match never {},
         }
     }

@@ -44,6 +44,8 @@ pub(crate) struct Pages {
     public: Vec<(u64, HttpRequest)>,
     /// `/` at the host of the latest success.
     pub(crate) home: Option<HttpRequest>,
+    /// The routes of pages that may act for their visitor, so that a deploy does not ask for them.
+    pub(crate) left_out: BTreeSet<String>,
     /// The latest is first.
     polls: VecDeque<Poll>,
     second: u64,
@@ -61,6 +63,22 @@ struct Poll {
     waited_at: Duration,
     /// The hash of its last quick reply, and how many in a row have had that.
     quick_replies: (u64, u32),
+}
+
+/// Who has made a request. See [`is_personal`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sender {
+    Anybody,
+    User,
+}
+
+/// Why a page may be asked for again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Harmless {
+    Unknown,
+    Cacheable,
+    /// Its path is in `safe`.
+    Declared,
 }
 
 /// How a deploy names a path that it skips.
@@ -94,14 +112,32 @@ impl Pages {
         is_due
     }
 
-    pub(super) fn succeeded(&mut self, visit: &HttpRequest, is_personal: bool, now: Duration) {
+    pub(super) fn succeeded(
+        &mut self,
+        visit: &HttpRequest,
+        sender: Sender,
+        harmless: Harmless,
+        now: Duration,
+    ) {
         let Ok(path) = visit.path().parse() else { return };
         let page = visit.beside(path);
         if page.path().len() + page.headers.values().map(|it| it.len()).sum::<usize>() > MAX_PAGE_BYTES {
             return;
         }
         self.home = Some(page.beside(PathAndQuery::from_static("/")));
-        if is_personal || !visit.is_public() || self.is_long_poll(visit.path(), now) {
+        if visit.is_long_poll() || self.is_long_poll(visit.path(), now) {
+            return;
+        }
+        let is_public = sender == Sender::Anybody && visit.is_public();
+        let may_act =
+            harmless == Harmless::Unknown || harmless == Harmless::Cacheable && sender == Sender::User;
+        if may_act
+            && (visit.path() != "/" || sender == Sender::User)
+            && self.left_out.len() < MAX_NAMED_ROUTES
+        {
+            self.left_out.insert(route_of(visit.path()));
+        }
+        if !is_public || may_act && visit.path() != "/" {
             return;
         }
 
@@ -206,7 +242,12 @@ mod tests {
     use super::*;
 
     fn visit(pages: &mut Pages, path: &str) {
-        pages.succeeded(&HttpRequest::get(path.parse().unwrap(), HeaderMap::new()), false, Duration::ZERO);
+        pages.succeeded(
+            &HttpRequest::get(path.parse().unwrap(), HeaderMap::new()),
+            Sender::Anybody,
+            Harmless::Cacheable,
+            Duration::ZERO,
+        );
     }
 
     #[test]

@@ -5,6 +5,7 @@ mod containers;
 mod handover;
 mod kind;
 mod observed;
+mod only_copy;
 mod problems;
 mod processes;
 mod room;
@@ -31,6 +32,7 @@ use self::{
     backoff::Backoff,
     containers::Containers,
     kind::{Kind, Outlook},
+    only_copy::Gap,
     problems::{Facts, SHOWN_FOR, Wording, why_ended},
     processes::Processes,
     room::{Newcomer, Room},
@@ -91,6 +93,8 @@ pub(crate) enum Order {
     Replace(u64),
     /// Run the command of a deploy.
     Run(ReleaseCommand),
+    /// The same when the only copy has ended. The next one starts with [`Order::Roll`] or [`Order::EndTrial`].
+    RunAlone(ReleaseCommand),
     /// Start a candidate for a deploy.
     Try(Arc<Run>, watch::Sender<Progress>),
     /// Replace the copies with those of another release.
@@ -144,6 +148,7 @@ pub(crate) fn start(run: Arc<Run>, inherited: Option<Inherited>) -> (PoolHandle,
         trial: None,
         waiting_trial: None,
         has_lent_a_copy: false,
+        gap: Gap::default(),
         room: Room::default(),
         spares: Vec::new(),
         reported: v1::Copies::default(),
@@ -182,6 +187,8 @@ struct Member {
     is_convicted: bool,
     /// Operators have been told that it would have been replaced.
     is_reported_as_kept: bool,
+    /// When it was first to leave, by [`Copies::now`].
+    due_since: Option<Duration>,
     newcomer: Option<Newcomer>,
     orders: watch::Sender<Option<Leave>>,
 }
@@ -245,6 +252,7 @@ struct Pool {
     waiting_trial: Option<WaitingTrial>,
     /// One copy fewer runs, to make room for the candidate.
     has_lent_a_copy: bool,
+    gap: Gap,
     room: Room,
     spares: Vec<Spare>,
     reported: v1::Copies,
@@ -338,6 +346,7 @@ impl Pool {
                 self.started += 1;
                 self.leftovers.push(command.run(self.started).boxed());
             }
+            Order::RunAlone(command) => self.gap.run_alone(command),
             Order::Try(run, progress) => self.try_out(run, progress),
             Order::Roll(run, progress) => self.roll(run, progress),
             Order::BeginCanary => self.begin_canary(),
@@ -540,6 +549,7 @@ impl Pool {
             worn_out: None,
             is_convicted: false,
             is_reported_as_kept: false,
+            due_since: None,
             newcomer,
             orders,
         })
@@ -634,7 +644,8 @@ impl Pool {
         ready_since: Option<Instant>,
         ended: Ended,
     ) {
-        if self.is_up() && self.ready().next().is_none() && !self.outlook.restarts_in_place {
+        let goes_on = self.outlook.restarts_in_place || self.gap.awaits_way_back();
+        if self.is_up() && self.ready().next().is_none() && !goes_on {
             self.stop(self.run.spec.grace, ended);
             return self.report(Some(exit));
         }

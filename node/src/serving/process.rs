@@ -224,6 +224,7 @@ impl Process {
                 }
             }
         };
+        self.checks.worker.state().has_exited = ended.leftover.is_none();
         if self.checks.worker.state().health.failed_checks().is_none() {
             self.checks.worker.note(Event::CheckFailed(Fault::Closed));
         }

@@ -33,6 +33,10 @@ pub(crate) struct State {
     pub(crate) outcome: Option<Result<(), String>>,
 }
 
+pub(crate) fn is_running(state: &watch::Receiver<State>) -> bool {
+    state.borrow().outcome.is_none() && state.has_changed().is_ok()
+}
+
 pub(crate) struct ReleaseCommand {
     /// That of the new release.
     pub(crate) run: Arc<Run>,

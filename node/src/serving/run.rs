@@ -18,14 +18,15 @@ use super::{
 use crate::{
     error::NodeError,
     handover::CopyState,
-    process::{
-        Kept, LastReady, LastWords, Listen, Probe, Program, Protocol, Serve, Tail, containers::Container,
-    },
+    process::{Kept, LastReady, LastWords, Probe, Program, Protocol, Serve, Tail, containers::Container},
     ward::{Ended, Incarnation, Route, process::FailureReport},
 };
 
 /// How long a copy that is replaced may work on its last calls, at least.
 pub(super) const LAST_CALLS: Duration = Duration::from_secs(600);
+
+/// The same while new calls wait for it to end. They wait for 30 s, and the next process has to start in that time, too.
+const LAST_CALLS_WHILE_OTHERS_WAIT: Duration = Duration::from_secs(20);
 
 /// A copy is not replaced for its `max_memory` before it has been ready for this long.
 const MIN_AGE_AT_LIMIT: Duration = Duration::from_secs(10);
@@ -93,6 +94,15 @@ impl Run {
         LAST_CALLS.max(self.spec.grace).max(self.spec.stall_timeout.unwrap_or_default())
     }
 
+    /// The same from the moment at which it takes no more calls.
+    pub(super) fn patience(&self) -> Duration {
+        if self.is_exclusive() {
+            LAST_CALLS_WHILE_OTHERS_WAIT.max(self.spec.grace)
+        } else {
+            self.time_for_last_calls()
+        }
+    }
+
     /// See [`NodeBuilder::observe`](crate::NodeBuilder::observe).
     pub(super) fn observes(&self) -> bool {
         self.incarnation.home.observes
@@ -100,7 +110,7 @@ impl Run {
 
     /// Whether two copies cannot run at the same time.
     pub(super) fn is_exclusive(&self) -> bool {
-        self.program.stop_first || matches!(self.serve.listen, Listen::Fixed(_))
+        self.program.stops_first(self.serve.copies)
     }
 
     pub(super) fn failure(&self) -> FailureReport<'_> {

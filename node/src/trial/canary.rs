@@ -41,7 +41,8 @@ impl Tap {
             return false;
         }
         let path = request.uri().path();
-        let share = 1.0 / SHARE.max(self.sides.copies + 1) as f64;
+        let is_failing = self.sides.failing_methods.iter().any(|it| it == path);
+        let share = if is_failing { 0.5 } else { 1.0 / SHARE.max(self.sides.copies + 1) as f64 };
         // A long poll that is still open does not mean that the candidate hangs.
         let ends_soon = self.is_unary(path) && !visit.is_some_and(|it| self.is_long_poll(it));
         self.state.lock().canary.of(self.name(path)).is_candidates_turn(share, ends_soon)
@@ -89,8 +90,9 @@ impl Tap {
         request: Request<Body>,
     ) -> Response<Body> {
         let path = request.uri().path();
-        let may_repeat = is_http(path)
-            || self.sides.old.record.rules.load().may_repeat(path, self.sides.methods.get(path).copied());
+        let is_safe = self.is_safe(&request);
+        let is_idempotent =
+            self.sides.old.record.rules.load().may_repeat(path, self.sides.methods.get(path).copied());
         // A 404 must not take a visitor back to the old release.
         let is_at_home = self.is_session_of_candidate(&request);
         let (head, body) = request.into_parts();
@@ -110,6 +112,8 @@ impl Tap {
             },
         };
 
+        // A write that the candidate has lost may still happen there.
+        let may_repeat = is_safe || is_idempotent && !head.headers.contains_key(headers::LOST);
         if may_repeat && status.is_some_and(|it| it.is_failure) {
             // If both releases fail a request, the new one is no worse. If only the new one does, the shadow repeats it to make sure.
             let serve = |request| match self.sides.old.current.load_full() {

@@ -1,7 +1,7 @@
 //! The calls of a ward during a deploy. The node only sends and counts them, and its supervisor judges.
 //!
 //! [`Tap`] stands between the request path and the ward. It gives copies of calls to [`shadow`], or a share of them to the [`canary`].
-//! [`own_requests`] adds requests that no caller has made. [`ask`] sends a shadowed call, [`compare`] finds out what its replies mean, and
+//! [`own_requests`] adds requests that no caller has made, and so does [`page_check`] where there is no shadow. [`ask`] sends a shadowed call, [`compare`] finds out what its replies mean, and
 //! [`assets`] whether a page still has its scripts.
 //!
 //! [`observe`] sees how a call ends, [`tally`] counts calls, and [`coverage`] distinct requests. [`replies`] says in what two answers differ,
@@ -16,6 +16,7 @@ mod coverage;
 mod http_messages;
 mod observe;
 pub(crate) mod own_requests;
+pub(crate) mod page_check;
 mod replies;
 pub(crate) mod schema;
 mod shadow;
@@ -36,7 +37,7 @@ use tonic::body::Body;
 use wardkeep_proto::{
     descriptors::Methods,
     fields::Types,
-    protocol::http::{is_http, message::HttpRequest},
+    protocol::http::{is_http, message::HttpRequest, routes},
     sync::Mutex,
     v1,
 };
@@ -97,6 +98,8 @@ pub(crate) struct Sides {
     pub(crate) services: Vec<String>,
     /// Methods that are shadowed on the operator's word.
     pub(crate) named: Vec<String>,
+    /// See [`v1::UndoCheck`].
+    pub(crate) failing_methods: Vec<String>,
     /// The candidate's calls are timed from then on.
     pub(crate) warm_at: Instant,
 }
@@ -165,6 +168,10 @@ impl Tap {
     /// Adds the counts to a report.
     pub(crate) fn report(&self, trial: &mut v1::Trial) {
         trial.skipped_routes = self.sides.pool.routes_of_long_polls();
+        let rules = self.sides.old.record.rules.load();
+        trial.left_out_routes = Vec::from_iter(self.sides.pool.pages.lock().left_out.iter().cloned());
+        trial.left_out_routes.retain(|route| !rules.is_safe_path(&routes::pattern(route)));
+
         let mut state = self.state.lock();
         state.coverage.report(trial);
         trial.shadow = state.shadow.message();

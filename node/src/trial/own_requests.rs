@@ -19,6 +19,7 @@ use super::{
     http_messages,
     shadow::{is_busy, is_comparable},
 };
+use crate::{serving::Copies, ward::Rules};
 
 /// Time between two requests. Once each has been made and there have been enough, the long one keeps the load small.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -63,6 +64,41 @@ pub(crate) fn begin(tap: Arc<Tap>, supplied: Vec<SuppliedRequest>) -> impl Futur
     }
 }
 
+/// `/` at the host that visitors use, or else at the one that the ward names.
+pub(super) fn home(pool: &Copies, rules: &Rules, probe: Option<&Uri>) -> HttpRequest {
+    let of_ward = rules.hosts.iter().find(|it| !it.starts_with('*')).map(String::as_str);
+    let host = probe.and_then(Uri::host).or(of_ward).unwrap_or("localhost");
+    let scheme = probe.and_then(Uri::scheme_str).unwrap_or("http");
+    let mut headers = HeaderMap::new();
+    for (name, value) in [("host", host), ("x-forwarded-proto", scheme)] {
+        if let Ok(value) = value.parse() {
+            headers.insert(name, value);
+        }
+    }
+
+    let visited = pool.pages.lock().home.clone();
+    let mut home = visited.unwrap_or_else(|| HttpRequest::get(PathAndQuery::from_static("/"), headers));
+    home.headers.insert(header::ACCEPT, HeaderValue::from_static("text/html,*/*"));
+    home.headers.remove("x-forwarded-host");
+    home
+}
+
+/// The pages that are known to do nothing.
+pub(super) fn public_pages(pool: &Copies, home: HttpRequest, probe: Option<&Uri>) -> Vec<HttpRequest> {
+    let probe = probe.and_then(Uri::path_and_query).map(|it| home.beside(it.clone()));
+    [home].into_iter().chain(probe).chain(pool.pages.lock().public().cloned()).collect()
+}
+
+pub(super) fn read_supplied(request: SuppliedRequest, home: &HttpRequest) -> Option<HttpRequest> {
+    let headers = read_fields(&request.headers.into()).ok()?;
+    let mut visit = HttpRequest::get(request.target.parse().ok()?, headers);
+    visit.method = request.method.parse().ok()?;
+    for (name, value) in &home.headers {
+        visit.headers.entry(name).or_insert_with(|| value.clone());
+    }
+    Some(visit)
+}
+
 impl Rounds {
     fn new(tap: Arc<Tap>) -> Option<Self> {
         let mut routes = Routes::new(&service(&tap.sides.old.ward))?;
@@ -72,30 +108,9 @@ impl Rounds {
         Some(Self { tap, head, routes, pages: Vec::new(), calls: 0 })
     }
 
-    /// `/` at the host that visitors use, or else at the one that the ward names.
     fn home(&self) -> HttpRequest {
         let sides = &self.tap.sides;
-        let rules = sides.old.record.rules.load();
-        let of_ward = rules.hosts.iter().find(|it| !it.starts_with('*')).map(String::as_str);
-        let host = sides.probe.as_ref().and_then(Uri::host).or(of_ward).unwrap_or("localhost");
-        let scheme = sides.probe.as_ref().and_then(Uri::scheme_str).unwrap_or("http");
-
-        let mut headers = HeaderMap::new();
-        for (name, value) in [("host", host), ("x-forwarded-proto", scheme)] {
-            if let Ok(value) = value.parse() {
-                headers.insert(name, value);
-            }
-        }
-        let mut home = sides
-            .pool
-            .pages
-            .lock()
-            .home
-            .clone()
-            .unwrap_or_else(|| HttpRequest::get(PathAndQuery::from_static("/"), headers));
-        home.headers.insert(header::ACCEPT, HeaderValue::from_static("text/html,*/*"));
-        home.headers.remove("x-forwarded-host");
-        home
+        home(&sides.pool, &sides.old.record.rules.load(), sides.probe.as_ref())
     }
 
     fn add(&mut self, mut visit: HttpRequest) {
@@ -113,32 +128,19 @@ impl Rounds {
         }
     }
 
-    fn add_supplied(&mut self, SuppliedRequest { method, target, headers }: SuppliedRequest) {
-        let (Ok(method), Ok(target), Ok(headers)) =
-            (method.parse(), target.parse(), read_fields(&headers.into()))
-        else {
-            return;
-        };
-        let mut visit = HttpRequest { method, ..HttpRequest::get(target, headers) };
-        for (name, value) in &self.home().headers {
-            visit.headers.entry(name).or_insert_with(|| value.clone());
-        }
-        self.add(visit);
-    }
-
     fn add_public_pages(&mut self) {
-        let home = self.home();
-        let probe =
-            self.tap.sides.probe.as_ref().and_then(Uri::path_and_query).map(|it| home.beside(it.clone()));
-        let visited = Vec::from_iter(self.tap.sides.pool.pages.lock().public().cloned());
-        for visit in [home].into_iter().chain(probe).chain(visited) {
+        let sides = &self.tap.sides;
+        for visit in public_pages(&sides.pool, self.home(), sides.probe.as_ref()) {
             self.add_if_new(visit);
         }
     }
 
     async fn run(mut self, supplied: Vec<SuppliedRequest>) {
         let uses_public_pages = supplied.is_empty();
-        supplied.into_iter().for_each(|request| self.add_supplied(request));
+        let home = self.home();
+        for visit in supplied.into_iter().filter_map(|request| read_supplied(request, &home)) {
+            self.add(visit);
+        }
         while self.pause().await {
             if uses_public_pages {
                 self.add_public_pages();

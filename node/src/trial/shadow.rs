@@ -109,8 +109,16 @@ impl Tap {
             self.state.lock().coverage.skipped(poll);
         }
         let rules = self.sides.old.record.rules.load_full();
-        let visit =
-            visit.filter(|it| it.is_whole && !is_excepted(&rules.once, it.path()) && !self.is_long_poll(it));
+        let affinity = Affinity::read(request.headers());
+        let acts_for_user = |it: &HttpRequest| {
+            is_personal(it, affinity, &place.head.headers) && !rules.is_safe_path(it.path())
+        };
+        let visit = visit.filter(|it| {
+            it.is_whole
+                && !is_excepted(&rules.once, it.path())
+                && !self.is_long_poll(it)
+                && !acts_for_user(it)
+        });
         let Some(visit) = visit else {
             drop(place);
             self.state.lock().shadowable_calls -= 1;
@@ -118,7 +126,6 @@ impl Tap {
             return old.serve(request).await;
         };
 
-        let affinity = Affinity::read(request.headers());
         let is_personal = is_personal(&visit, affinity, &place.head.headers);
         // Otherwise the old copies would not know each other's sessions either.
         let stays_with_copy = self.sides.copies == 1 || affinity.is_some();

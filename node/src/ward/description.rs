@@ -246,6 +246,7 @@ impl Ward {
     pub(crate) fn spec_message(&self) -> v1::WardSpec {
         let Rules { after, quarantine_retry, max_failure_rate, replace_failing, safe, idempotent, .. } =
             &*self.rules;
+        let is_http = self.program().is_some_and(|program| program.is_http());
         v1::WardSpec {
             after: after.clone(),
             waits_without_limit: self.rules.waits_without_limit,
@@ -253,7 +254,8 @@ impl Ward {
             stays_quarantined: !quarantine_retry,
             max_failure_rate: self.answers_calls().then_some(*max_failure_rate),
             kept_when_failing: !replace_failing,
-            safe: safe.clone(),
+            safe: if is_http { Vec::new() } else { safe.clone() },
+            safe_paths: if is_http { safe.clone() } else { Vec::new() },
             idempotent: idempotent.clone(),
             once: self.rules.once.clone(),
             hosts: self.rules.hosts.clone(),
@@ -421,8 +423,8 @@ macro_rules! result_settings {
                 self.set_rules(|rules| rules.safe.extend(patterns.into_iter().map(Into::into)))
             }
 
-            /// Like [`safe`](Self::safe), for methods that change something, but may be carried out more than once. A
-            /// deploy does not shadow them.
+            /// Like [`safe`](Self::safe), for methods that change something, but may be carried out more than once. They
+            /// are retried when the earlier attempt has certainly ended, and are neither hedged nor shadowed.
             pub fn idempotent(self, patterns: impl IntoIterator<Item: Into<String>>) -> Self {
                 self.set_rules(|rules| rules.idempotent.extend(patterns.into_iter().map(Into::into)))
             }

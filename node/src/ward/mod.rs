@@ -42,5 +42,6 @@ mod waiting;
 
 pub use self::{context::*, description::*, rules::OrderError, service::*};
 pub(crate) use self::{
-    entry::*, heartbeat::*, incarnation::*, notify_state::*, progress::*, reply_cache::*, table::*,
+    entry::*, heartbeat::*, incarnation::*, notify_state::*, progress::*, reply_cache::*, rules::Rules,
+    table::*,
 };

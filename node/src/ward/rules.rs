@@ -27,7 +27,7 @@ pub(crate) struct Rules {
     pub(crate) max_failure_rate: f64,
     pub(crate) replace_failing: bool,
     pub(crate) replace_frozen: bool,
-    /// Patterns of methods.
+    /// Patterns of methods, or for HTTP of paths.
     pub(crate) safe: Vec<String>,
     pub(crate) idempotent: Vec<String>,
     /// For HTTP: patterns of paths that are not safe, and the names by which an entrance chooses the ward.
@@ -94,25 +94,33 @@ impl Rules {
             || any_matches(&self.idempotent, path)
     }
 
+    /// Whether a call changes nothing, so that two attempts of it may run at once.
+    pub(crate) fn is_safe(&self, path: &str, method: Option<Method>) -> bool {
+        method.is_some_and(|method| method.no_side_effects) || any_matches(&self.safe, path)
+    }
+
+    /// Whether the owner has said that a `GET` of this path changes nothing, whoever sends it.
+    pub(crate) fn is_safe_path(&self, path: &str) -> bool {
+        http::is_declared_safe(&self.safe, path)
+    }
+
     fn check_protocol(&self, is_http: bool) -> Result<(), String> {
         let of_http =
             [("once", !self.once.is_empty()), ("hosts", !self.hosts.is_empty()), ("sticky", self.sticky)];
         if !is_http && let Some((key, _)) = of_http.into_iter().find(|(_, is_set)| *is_set) {
             return Err(format!("{key} is for HTTP, so it needs serve = {{ protocol = \"http\" }}"));
         }
-        if is_http && (!self.safe.is_empty() || !self.idempotent.is_empty()) {
-            let key = if self.safe.is_empty() { "idempotent" } else { "safe" };
-            return Err(format!(
-                "{key} is for gRPC; in HTTP, GET, HEAD and OPTIONS are safe, and `once` excepts paths"
-            ));
+        if is_http && !self.idempotent.is_empty() {
+            return Err("idempotent is for gRPC; for HTTP, name paths in `safe` or `once`".to_owned());
         }
+        let check_safe = if is_http { http::check_paths } else { patterns::check };
+        check_safe(&self.safe).map_err(|why| format!("safe: {why}"))?;
         http::check_paths(&self.once).map_err(|why| format!("once: {why}"))?;
         http::hosts::check(&self.hosts).map_err(|why| format!("hosts: {why}"))
     }
 
     pub(crate) fn check(&self, is_http: bool) -> Result<(), String> {
         self.check_protocol(is_http)?;
-        patterns::check(&self.safe).map_err(|why| format!("safe: {why}"))?;
         patterns::check(&self.idempotent).map_err(|why| format!("idempotent: {why}"))?;
         if !(0.0..=1.0).contains(&self.max_failure_rate) {
             return Err(

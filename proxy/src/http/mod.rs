@@ -16,7 +16,11 @@ mod slugs;
 mod targets;
 mod upgrade;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures_util::future::BoxFuture;
 use http::{Method, Request, Response, StatusCode, request::Parts, uri::PathAndQuery};
@@ -32,8 +36,9 @@ use wardkeep_proto::{
     headers::{self, find_header},
     protocol::http::{
         assets::is_hashed,
-        check_paths, is_excepted, is_safe,
+        check_paths, is_declared_safe, is_excepted, is_safe, leads_into_our_data,
         message::{Begun, HttpReply, HttpRequest},
+        visit::holds_token,
     },
 };
 
@@ -56,6 +61,7 @@ const ERROR_ID: http::HeaderName = http::HeaderName::from_static(ERROR_ID_KEY);
 #[derive(Clone, Default)]
 pub(super) struct Settings {
     once: Vec<String>,
+    safe: Vec<String>,
     pub(super) trusted_proxies: Vec<IpNet>,
     sessions: Sessions,
     buffers: bool,
@@ -66,13 +72,23 @@ impl Settings {
     pub(super) fn read(file: &ProxyFile) -> Result<Self, String> {
         check_paths(&file.once).map_err(|why| format!("once: {why}"))?;
         let network = |text: &String| {
-            let network = text.parse().or_else(|_| text.parse::<std::net::IpAddr>().map(IpNet::from));
+            let network = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
             network.map_err(|_| format!("the trusted proxy {text:?} is not like 127.0.0.1 or 10.0.0.0/8"))
         };
-        let trusted_proxies = file.trusted_proxies.iter().map(network).collect::<Result<_, _>>()?;
+        let trusted_proxies = match &file.trusted_proxies {
+            Some(named) => named.iter().map(network).collect::<Result<_, _>>()?,
+            // As in gunicorn and uvicorn. Otherwise each visitor of a front proxy would look like localhost.
+            None => vec![IpAddr::from(Ipv4Addr::LOCALHOST).into(), IpAddr::from(Ipv6Addr::LOCALHOST).into()],
+        };
         // A server of HTTP/2 has no worker for each request.
         let buffers = file.buffering.unwrap_or(!file.http2) && !file.observe;
-        Ok(Self { once: file.once.clone(), trusted_proxies, sessions: Sessions::read(file)?, buffers })
+        Ok(Self {
+            once: file.once.clone(),
+            safe: file.safe_paths(),
+            trusted_proxies,
+            sessions: Sessions::read(file)?,
+            buffers,
+        })
     }
 
     /// Call it once, for the settings with which the process serves.
@@ -139,6 +155,9 @@ impl Front {
         let is_trusted =
             |peer| owner.is_some() || self.settings.trusted_proxies.iter().any(|it| it.contains(&peer));
         let checked = head::check(&mut head, has_body, is_trusted)?;
+        if leads_into_our_data(head.uri.path()) {
+            return Err(Refusal::Request(StatusCode::NOT_FOUND, "There is nothing at this address."));
+        }
 
         // 2. Find its service and its route, whether it is safe, and its session.
         let target = match self.targets.find(checked.host(), &head.method, head.uri.path(), recording).await {
@@ -147,7 +166,10 @@ impl Front {
         };
         let is_safe = is_safe(&head.method, has_body, checked.is_upgrade)
             && !target.is_excepted
-            && !is_excepted(&self.settings.once, head.uri.path());
+            && !is_excepted(&self.settings.once, head.uri.path())
+            && (target.is_declared_safe
+                || is_declared_safe(&self.settings.safe, head.uri.path())
+                || !holds_token(head.uri.path(), head.uri.query()));
         let may_write = head.extensions.remove::<MayWrite>();
         if is_safe {
             drop(may_write);

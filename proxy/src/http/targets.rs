@@ -16,7 +16,7 @@ use wardkeep_proto::{
     Error,
     protocol::{
         http::{
-            hosts, is_excepted,
+            hosts, is_declared_safe, is_excepted,
             routes::{self, Routes},
             service, ward_of,
         },
@@ -62,6 +62,8 @@ impl Assignment {
 struct Target {
     hosts: Vec<String>,
     once: Vec<String>,
+    /// What each of its wards declares.
+    safe: Vec<String>,
     routes: Routes,
     slugs: Slugs,
     is_sticky: bool,
@@ -78,6 +80,8 @@ pub(super) struct Found {
     pub(super) path: Uri,
     /// A pattern of the ward says that it is sent only once.
     pub(super) is_excepted: bool,
+    /// A pattern of the ward says that a token in its address does no harm.
+    pub(super) is_declared_safe: bool,
     /// The ward wants sticky sessions.
     pub(super) is_sticky: bool,
     /// Its service and its route, if that has no name yet.
@@ -175,6 +179,7 @@ impl Targets {
         Step::Done(Ok(Found {
             path: call_path,
             is_excepted: is_excepted(&target.once, path),
+            is_declared_safe: is_declared_safe(&target.safe, path),
             is_sticky: target.is_sticky,
             unnamed: (!is_named).then(|| (service.clone(), route.to_owned())),
         }))
@@ -248,7 +253,13 @@ fn misdirected(assignment: &Assignment) -> Refusal {
 
 fn of_own_node(ward: &str) -> Result<Found, Refusal> {
     let mut routes = Routes::new(&service(ward)).ok_or_else(|| misdirected(&Assignment::WayOut))?;
-    Ok(Found { path: routes.path("").0, is_excepted: false, is_sticky: false, unnamed: None })
+    Ok(Found {
+        path: routes.path("").0,
+        is_excepted: false,
+        is_declared_safe: false,
+        is_sticky: false,
+        unnamed: None,
+    })
 }
 
 impl Table {
@@ -268,10 +279,10 @@ impl Table {
             if !self.targets.contains_key(*service)
                 && let Some(routes) = Routes::new(service)
             {
-                let (hosts, once) = Default::default();
                 let new = Target {
-                    hosts,
-                    once,
+                    hosts: Vec::new(),
+                    once: Vec::new(),
+                    safe: Vec::new(),
                     routes,
                     slugs: Slugs::default(),
                     is_sticky: false,
@@ -293,6 +304,8 @@ impl Table {
                 target.is_sticky = offers.iter().any(|(offer, _)| offer.sticky);
                 target.hosts = union(offers.iter().map(|(offer, _)| &offer.hosts));
                 target.once = union(offers.iter().map(|(offer, _)| &offer.once));
+                target.safe = union(offers.iter().map(|(offer, _)| &offer.safe));
+                target.safe.retain(|pattern| offers.iter().all(|(offer, _)| offer.safe.contains(pattern)));
             }
         }
     }

@@ -5,9 +5,11 @@ pub mod differences;
 pub mod releases;
 pub mod schema;
 
+use chrono::{DateTime, Utc};
 use wardkeep_proto::{
+    date,
     protocol::http::{is_http, routes},
-    v1::{Deploy, DeployRequest, DeployStage},
+    v1::{Deploy, DeployOutcome, DeployRequest, DeployStage, UndoCheck},
 };
 
 /// What a deploy is about.
@@ -43,9 +45,22 @@ pub fn is_undo(deploy: &Deploy) -> bool {
     deploy.request.as_ref().is_some_and(|request| request.undo)
 }
 
-/// Whether all nodes have rolled, and the deploy stays open to see whether the service fails.
-pub fn is_watching(deploy: &Deploy) -> bool {
-    deploy.stage() == DeployStage::Roll && deploy.watch_until.is_some()
+/// Set for an undo that a watch has begun.
+pub fn undo_check(deploy: &Deploy) -> Option<&UndoCheck> {
+    deploy.request.as_ref()?.check.as_ref()
+}
+
+/// Whether the release of a deploy is still watched. The next deploy or undo ends that, unless the watch has begun it in vain.
+pub fn is_watched(deploy: &Deploy, all: &[Deploy], now: DateTime<Utc>) -> bool {
+    let ends_it = |later: &Deploy| {
+        let has_changed_nothing =
+            undo_check(later).is_some() || later.to_release == 0 && later.stage() == DeployStage::End;
+        Subject::of(later) == Subject::of(deploy)
+            && (later.outcome() == DeployOutcome::Passed || !has_changed_nothing)
+    };
+    deploy.outcome() == DeployOutcome::Passed
+        && date(deploy.watch_until).is_some_and(|until| now < until)
+        && !all.iter().skip_while(|it| it.id != deploy.id).skip(1).any(ends_it)
 }
 
 /// Most requests that an operator may supply for HTTP, and their size together. They travel in one message.

@@ -72,7 +72,7 @@ pub(crate) fn ward(ward: &v1::Ward) -> Json {
         "fenced_replies": ward.fenced_replies,
         "restart": word(spec.restart()),
         "services": spec.services,
-        "safe": spec.safe,
+        "safe": ([&spec.safe[..], &spec.safe_paths].concat()),
         "idempotent": spec.idempotent,
         "sent_once": spec.sent_once,
         "once": spec.once,

@@ -26,6 +26,15 @@ impl<M: Clone + PartialEq> Race<M> {
         if let Some(decision) = self.judge(attempt, outcome) {
             return decision;
         }
+        let may_still_run = matches!(
+            outcome,
+            Outcome::Lost { never_sent: false }
+                | Outcome::Broken { unprocessed: false }
+                | Outcome::Cut { .. }
+        );
+        if self.rules.is_sequential && may_still_run {
+            return self.conclude();
+        }
         if self.rules.session.is_some()
             && let Some(decision) = self.keep_session(attempt, outcome)
         {

@@ -80,6 +80,7 @@ impl v1::deploys_server::Deploys for Api {
         {
             return bad("each request that it supplies has to be a GET or HEAD of a path".to_owned());
         }
+        wanted.check = None;
         truncate::id(&mut wanted.release_name);
         let lists =
             wanted.nodes.iter_mut().chain(&mut wanted.shadowed_methods).chain(&mut wanted.expected_changes);

@@ -318,8 +318,7 @@ fn can_start(now: &v1::Ward, before: u64) -> Result<(), String> {
     let old = match copies.ready {
         0 => "",
         1 if copies.wanted == 1 && copies.containers.is_none() => {
-            ". The old copy keeps serving. If the program cannot run twice, set `stop_first = true` in its `serve`, \
-            or start `up` with --stop-first"
+            ". The old copy keeps serving. If the program cannot run twice, remove `stop_first = false`"
         }
         _ => ". The old copies keep serving",
     };

@@ -16,7 +16,7 @@ use wardkeep_report::{
     problems::{Finding, findings},
     releases::{restart_refusal, withheld},
 };
-use wardkeep_server::deploys::{Subject, is_undo, is_watching};
+use wardkeep_server::deploys::{Subject, is_undo};
 
 use self::node::{Node, Release, WARD};
 use super::{
@@ -90,6 +90,7 @@ impl World {
                 Effect::Order { node, order } => {
                     up.find(|it| it.name == node).into_iter().for_each(|it| it.follow(*order.clone()))
                 }
+                Effect::Undo(_) => {}
                 Effect::Tell { node, releases } => {
                     up.filter(|it| it.name == node).for_each(|it| it.service = Some(releases.clone()))
                 }
@@ -107,10 +108,7 @@ impl World {
     /// Keeps its own account of which releases have passed, from the outcomes alone.
     fn observe(&mut self, deploy: &v1::Deploy) {
         self.log.push(format!("  {}", wardkeep_report::deploys::state(deploy)));
-        if deploy.stage() == Stage::Back && deploy.watch_until.is_some() {
-            self.passed = None;
-        }
-        if deploy.stage() != Stage::End && !is_watching(deploy) {
+        if deploy.stage() != Stage::End {
             return;
         }
         if is_undo(deploy) {
@@ -118,7 +116,7 @@ impl World {
                 self.rejected.extend(self.on_trial.filter(|it| Some(*it) == self.passed));
                 self.passed = None;
             }
-        } else if deploy.outcome() == Outcome::Passed || is_watching(deploy) {
+        } else if deploy.outcome() == Outcome::Passed {
             self.passed = self.on_trial;
             self.rejected.retain(|it| Some(*it) != self.on_trial);
         } else if deploy.from_release < deploy.to_release && deploy.outcome() == Outcome::Worse {

@@ -1,10 +1,12 @@
 //! The node's part of deploys. The supervisor says in which stage each has to be, and the node reports how far it is.
 //!
 //! [`ward`] carries out the stages of a program, and [`node`] those of a node that is on trial. [`tap`] connects a
-//! ward's calls to either kind of candidate. [`release_command`] comes before a candidate. A [`follower`] has none.
+//! ward's calls to either kind of candidate. [`release_command`] comes before a candidate. A [`follower`] has none. [`page_check`]
+//! stands in for the shadow of a ward that cannot run twice.
 
 mod follower;
 mod node;
+mod page_check;
 mod release_command;
 mod tap;
 mod ward;
@@ -15,7 +17,7 @@ use tokio::{sync::watch, task::JoinSet, time::Instant};
 use wardkeep_proto::v1::{self, DeployStage as Stage, node_message::Kind as Up};
 
 pub(crate) use self::release_command::ReleaseCommands;
-use self::{tap::Tapped, ward::Version};
+use self::{page_check::PageCheck, tap::Tapped, ward::Version};
 use crate::{
     config::NodeConfig,
     control::ControlLoop,
@@ -58,6 +60,7 @@ pub(crate) struct Part {
     /// For containers: the images that they had when it began, and the new one.
     images: Vec<String>,
     tapped: Option<Tapped>,
+    page_check: PageCheck,
     /// When a process of the new release was started here.
     tried_at: Option<Instant>,
     /// How often a copy of the earlier release has failed while the ward went back to it.
@@ -148,6 +151,7 @@ impl ControlLoop {
     fn dismiss(&mut self, part: &mut Part) {
         part.set_mode(Mode::Pass);
         part.progress = None;
+        part.page_check = PageCheck::default();
         if part.role() == Role::Candidate {
             self.setup.shadowed.store(None);
         } else if let Some(pool) = self.hosted(&part.order.ward).ok().and_then(|hosted| hosted.pool()) {
@@ -208,7 +212,9 @@ impl ControlLoop {
                     ward: order.ward.clone(),
                     stage: order.stage,
                     // The next stage relies on what this one has stored.
-                    reached: part.report.reached && !self.setup.host.state.is_writing(),
+                    reached: part.report.reached
+                        && !self.setup.host.state.is_writing()
+                        && !part.page_check.is_running(),
                     ..part.report.clone()
                 };
                 if let Some(tapped) = &part.tapped {

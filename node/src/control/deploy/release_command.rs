@@ -13,7 +13,7 @@ use crate::{
     control::ControlLoop,
     serving::{
         Order,
-        release_command::{ReleaseCommand, State},
+        release_command::{ReleaseCommand, State, is_running},
     },
 };
 
@@ -21,10 +21,6 @@ use crate::{
 pub(crate) type ReleaseCommands = BTreeMap<String, (String, watch::Receiver<State>)>;
 
 const UNKNOWN: &str = "the outcome of the release_command is unknown, so it is not repeated; check what it has done, and deploy again";
-
-fn is_running(state: &watch::Receiver<State>) -> bool {
-    state.borrow().outcome.is_none() && state.has_changed().is_ok()
-}
 
 impl ControlLoop {
     /// Fails while any command runs. It would end with this process, also if its deploy has been stopped.
@@ -52,8 +48,15 @@ impl ControlLoop {
             .map(|(_, state)| state)
     }
 
+    pub(super) fn has_run_release_command(&self, order: &v1::TrialOrder) -> bool {
+        self.release_command_of(order).is_some()
+    }
+
     /// Does what is due in the stage START, until the candidate has been started.
     pub(super) fn continue_start(&mut self, part: &mut Part) -> Result<(), String> {
+        if part.report.stops_first && !part.order.stops_first {
+            return Err("its ward cannot run twice; upgrade the supervisor first".to_owned());
+        }
         let may_start = match part.order.release_command() {
             ReleaseCommandOrder::Unspecified if part.report.release_command.is_some() => {
                 return Err("its ward has a release_command; upgrade the supervisor first".to_owned());
@@ -65,7 +68,10 @@ impl ControlLoop {
             }
             ReleaseCommandOrder::Run | ReleaseCommandOrder::Await => self.report_release_command(part)?,
         };
-        if may_start {
+        if may_start && part.order.stops_first {
+            part.tried_at = Some(Instant::now());
+            part.report.reached = true;
+        } else if may_start {
             part.tried_at = Some(Instant::now());
             self.order_pool(part, &part.new.clone().ok_or(NOT_PREPARED)?, Order::Try)?;
         }
@@ -81,7 +87,10 @@ impl ControlLoop {
         let rules = &new.ward.rules.deploy;
         let (state, seen) = watch::channel(State::default());
         let words = rules.release_command.clone();
-        pool.order(Order::Run(ReleaseCommand { run, words, timeout: rules.release_timeout, state }));
+        // Only Compose stops a container without replacing it.
+        let is_alone = part.order.stops_first && run.program.engine.is_none();
+        let command = ReleaseCommand { run, words, timeout: rules.release_timeout, state };
+        pool.order(if is_alone { Order::RunAlone(command) } else { Order::Run(command) });
         self.release_commands.insert(part.order.ward.clone(), (part.order.deploy.clone(), seen));
         Ok(())
     }

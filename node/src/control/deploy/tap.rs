@@ -76,6 +76,18 @@ impl ControlLoop {
         let measure = usage::measure(tapped.tap.clone(), copies, candidate.copies.clone());
         tapped.tasks.push(AbortOnDropHandle::new(runtime.spawn(measure)));
         part.tapped = Some(tapped);
+        self.check_pages_after(part, candidate.copies.clone());
+        Ok(())
+    }
+
+    /// The part of a ward that has got its release without a candidate. Its calls are only counted.
+    pub(super) fn tap_after_roll(&mut self, part: &mut Part) -> Result<(), String> {
+        let hosted = self.hosted(&part.order.ward)?;
+        let copies = hosted.pool().ok_or("its ward has no copies")?.copies.clone();
+        let live = hosted.more().route.as_ref().and_then(|route| route.current.load_full());
+        let sides = self.sides(part, live.ok_or("its ward was stopped")?.service.clone())?;
+        part.tapped = Some(Tapped::start(sides, &self.setup.host.home.runtime));
+        self.check_pages_after(part, copies);
         Ok(())
     }
 
@@ -117,6 +129,7 @@ impl ControlLoop {
             types,
             schema: Schema::read(described).map_err(|error| error.to_string())?,
             services: hosted.ward.services().to_vec(),
+            failing_methods: part.order.check.iter().flat_map(|it| it.failing_methods.clone()).collect(),
             named: part.order.shadowed_methods.clone(),
             warm_at: Instant::now() + wire::to_duration(part.order.warm_up).unwrap_or_default(),
         })

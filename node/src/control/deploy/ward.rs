@@ -13,7 +13,7 @@ use super::{NOT_PREPARED, Part, Role, follower};
 use crate::{
     config::NodeConfig,
     control::{ControlLoop, check_ward},
-    process::{LinkTargets, Listen, OwnReleases, Program, Protocol, Release, containers::DeployPlan, kept},
+    process::{LinkTargets, OwnReleases, Program, Protocol, Release, containers::DeployPlan, kept},
     serving::{Order, Progress, Run},
     trial::Mode,
     ward::{HostedWard, Ward},
@@ -111,7 +111,10 @@ impl ControlLoop {
                         ..OwnReleases::default()
                     };
                 });
-                let old = part.old.take().or(now);
+                // Its only copy was stopped for the release command.
+                let was_stopped = part.order.stops_first && self.has_run_release_command(&part.order);
+                let same = if was_stopped { self.version(&name).ok() } else { None };
+                let old = part.old.take().or(now).or(same);
                 part.report.reached = old.is_none();
                 old.map_or(Ok(()), |old| self.switch(part, old))?;
                 self.conclude(part);
@@ -132,7 +135,6 @@ impl ControlLoop {
         plan: Option<DeployPlan>,
     ) -> Result<(), String> {
         let name = &part.order.ward;
-        self.prepare_containers(&part.order)?;
         let mut new = self.version(name)?;
         if let Some(file) = file {
             let ward = file
@@ -152,6 +154,13 @@ impl ControlLoop {
             check(ward, &part.order)?;
             (new.ward, new.entry) = (ward.clone(), entry);
         }
+        let hosted = self.hosted(name)?;
+        let containers = hosted.copies().filter(|it| it.containers.is_some()).map(|it| it.wanted as usize);
+        part.report.stops_first =
+            [&hosted.ward, &new.ward].iter().any(|ward| stops_first(ward, containers, &part.order));
+        self.prepare_containers(&part.order, part.report.stops_first)?;
+        new.releases = self.version(name)?.releases;
+
         let hosted = self.hosted(name)?;
         let (slot, copies) = (hosted.slot, hosted.started());
         let mut old = new.releases.good.get().cloned();
@@ -187,7 +196,7 @@ impl ControlLoop {
             part.report.new_release = releases.named(&new_marks);
         }
         part.report.in_place = release.has_place_of(&old) || !old.is_intact();
-        let has_trial = !part.order.undo && !part.order.follows;
+        let has_trial = !part.order.undo && !part.order.follows && !part.report.stops_first;
         let is_mixed = has_trial && copies.iter().any(|it| !it.release.has_place_of(&old));
         new.releases = OwnReleases {
             good: kept(release),
@@ -208,21 +217,25 @@ impl ControlLoop {
             .collect();
         let rules = &new.ward.rules.deploy;
         part.report.accepted_changes = rules.accept_changes.iter().map(|kind| (*kind).into()).collect();
-        part.report.release_command = (!rules.release_command.is_empty()).then(Default::default);
+        part.report.release_command =
+            (!rules.release_command.is_empty() && !part.order.undo).then(Default::default);
         part.new = Some(new);
         part.report.reached = !is_mixed;
+        if is_checked_without_shadow(&part.order, part.report.stops_first) {
+            self.check_pages_before(part)?;
+        }
         // Copies that were started since the files have changed must not count as old ones.
         if is_mixed { self.replace_others(part) } else { Ok(()) }
     }
 
     /// Checks that the containers of a ward can be replaced. If compose has given them another image, that is now the old release.
-    fn prepare_containers(&mut self, order: &TrialOrder) -> Result<(), String> {
+    fn prepare_containers(&mut self, order: &TrialOrder, stops_first: bool) -> Result<(), String> {
         let hosted = self.hosted(&order.ward)?;
         let Some(engine) = hosted.ward.program().and_then(|program| program.engine.as_ref()) else {
             return Ok(());
         };
         let (service, slot) = (engine.service().borrow().clone(), hosted.slot);
-        service.check_deploy(order)?;
+        service.check_deploy(order, stops_first)?;
         if let Some(releases) = self.setup.host.releases(slot)
             && releases.own.good.get().and_then(|good| good.image()).is_some_and(|image| !service.runs(image))
         {
@@ -292,6 +305,10 @@ impl ControlLoop {
             let (file, plan) = read.map_err(|error| error.to_string())??;
             self.prepare(part, Some(file), plan)?;
         }
+        if let Some(why) = part.page_check.failure() {
+            part.report.failure = why;
+            return Ok(());
+        }
         let is_starting =
             part.role() == Role::Ward && part.order.stage() == Stage::Start && !part.report.interrupted;
         if is_starting && part.tried_at.is_none() {
@@ -308,7 +325,8 @@ impl ControlLoop {
                 Err("compose has given it another image".to_owned())
             };
         }
-        let is_earlier = part.order.undo || stage == Stage::Back;
+        // An undo that a watch has begun has to prove itself like a new release.
+        let is_earlier = part.order.undo && part.order.check.is_none() || stage == Stage::Back;
         // No start of their ward gives containers another image.
         let has_containers =
             |it: &mut HostedWard| !it.held && it.ward.program().is_some_and(|it| it.engine.is_some());
@@ -321,6 +339,10 @@ impl ControlLoop {
             Progress::Begun | Progress::Ready(..) => {}
             Progress::Rolled => {
                 if stage == Stage::Roll {
+                    if part.tapped.is_none() && is_checked_without_shadow(&part.order, part.order.stops_first)
+                    {
+                        self.tap_after_roll(part)?;
+                    }
                     part.set_mode(Mode::Rolled);
                 }
                 part.report.reached = true;
@@ -390,7 +412,7 @@ fn entry_of(file: &NodeConfig, ward: &str) -> Option<Entry> {
     file.entries.iter().find(|entry| entry.is("ward", ward)).cloned()
 }
 
-/// Whether two releases of a ward can run side by side, as in a trial.
+/// Whether a ward can be deployed.
 fn check(ward: &Ward, order: &TrialOrder) -> Result<(), String> {
     check_ward(ward)?;
     if order.follows {
@@ -399,18 +421,23 @@ fn check(ward: &Ward, order: &TrialOrder) -> Result<(), String> {
     if ward.program().is_some_and(|program| program.protocol == Protocol::None) {
         return Err("its containers get no calls through wardkeep, so there is nothing to compare".to_owned());
     }
-    if ward.program().is_some_and(|program| program.stop_first) {
-        return Err(
-            "with stop_first, two releases cannot run side by side; use `wardkeep ward restart`".to_owned()
-        );
+    if ward.serve().is_none() {
+        return Err("its ward needs `serve`".to_owned());
     }
-    match ward.serve().map(|serve| serve.listen) {
-        None => Err("its ward needs `serve`".to_owned()),
-        Some(Listen::Fixed(address)) => {
-            Err(format!("two releases cannot both listen on {address}; let the program use WARDKEEP_ADDRESS"))
-        }
-        Some(_) => Ok(()),
-    }
+    Ok(())
+}
+
+/// Whether a ward must not run beside another release. `containers` is their number, if its copies are containers.
+fn stops_first(ward: &Ward, containers: Option<usize>, order: &TrialOrder) -> bool {
+    let Some((program, serve)) = ward.program().zip(ward.serve()).filter(|_| !order.follows) else {
+        return false;
+    };
+    program.cannot_run_twice()
+        || order.is_only_node && program.stops_first(containers.unwrap_or(serve.copies))
+}
+
+fn is_checked_without_shadow(order: &TrialOrder, stops_first: bool) -> bool {
+    !order.follows && (order.check.is_some() || stops_first && !order.undo)
 }
 
 /// The release before the last deploy.

@@ -41,6 +41,8 @@ pub(super) struct History {
     losses: u32,
     /// What the retry budget has allowed after the first loss.
     pub(super) repeat: Option<Repeat>,
+    /// It is a write, and the process that has lost it lives on.
+    pub(super) may_still_run: bool,
     last_error: Option<Box<NodeError>>,
     /// Set if the request may have killed a copy.
     suspect: Option<v1::RequestId>,
@@ -89,7 +91,9 @@ impl Forwarding {
         history.last_error = Some(Box::new(no_answer(worker.number, fault)));
         history.losses += u32::from(has_begun);
 
-        if can_be_sent && (!has_begun || self.may_repeat && self.takes_repeat(history, worker)) {
+        if can_be_sent
+            && (!has_begun || self.may_repeat && !history.may_still_run && self.takes_repeat(history, worker))
+        {
             ControlFlow::Continue(())
         } else {
             ControlFlow::Break(None)
@@ -145,9 +149,10 @@ impl Forwarding {
             return if self.copies.are_stopped.load(Relaxed) { callers_fault(reply) } else { reply };
         }
 
-        let mut reply = refuse(self.interrupted(error));
+        let may_repeat = self.may_repeat && !history.may_still_run;
+        let mut reply = refuse(if may_repeat { error.into() } else { self.outcome_unknown(error) });
         reply.headers_mut().insert(headers::LOST, history.losses.into());
-        if !self.may_repeat {
+        if !may_repeat {
             // gRFC A6: clients must not try again on their own.
             reply.headers_mut().insert(headers::RETRY_PUSHBACK, (-1).into());
         }
@@ -205,6 +210,10 @@ impl Forwarding {
         if self.may_repeat {
             return why.into();
         }
+        self.outcome_unknown(why)
+    }
+
+    fn outcome_unknown(&self, why: NodeError) -> Error {
         NodeError::OutcomeUnknown { method: self.path().to_owned(), source: Box::new(why) }.into()
     }
 }

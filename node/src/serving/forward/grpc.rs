@@ -45,6 +45,7 @@ impl Forward {
             Ok(call) => call,
             Err(head) => return Box::pin(ask_newest(self.copies.clone(), Request::from_parts(*head, body))),
         };
+        call.is_safe = self.record.rules.load().is_safe(call.path(), method);
         prepare(&mut call.head.headers, &call.context);
 
         let call = Arc::new(call);
@@ -164,9 +165,7 @@ impl Payload for GrpcRequest {
         }
         let mut reply = Reply {
             held: VecDeque::new(),
-            given_up: call
-                .streams
-                .then(|| until_stream_is_lost(lease.worker.clone(), call.may_repeat).boxed()),
+            given_up: call.streams.then(|| until_stream_is_lost(lease.worker.clone(), call.is_safe).boxed()),
             rest: Some((body, lease)),
             framing: Framing::of(&head.headers),
             is_request_open: match &self.messages {

@@ -20,7 +20,7 @@ use wardkeep_proto::{
     protocol::http::{
         assets, is_excepted,
         message::{HttpReply, HttpRequest, whole_content},
-        visit::is_navigation,
+        visit::{is_cacheable, is_navigation},
     },
 };
 use wardkeep_server::{
@@ -34,7 +34,7 @@ use crate::{
     serving::{
         copies::{Copies, Lease},
         headers::name_caller,
-        pages::{LONG_POLL, is_personal},
+        pages::{Harmless, LONG_POLL, Sender, is_personal},
         upstream::Fault,
     },
 };
@@ -58,6 +58,7 @@ impl Forward {
             return Box::pin(future::lazy(|_| unbegun(refuse(refusal.into()))));
         }
         name_caller(&mut call.head.headers, &call.context);
+        let is_declared_safe = self.record.rules.load().is_safe_path(message.path());
 
         let call = Arc::new(call);
         Box::pin(async move {
@@ -74,7 +75,7 @@ impl Forward {
                     return Box::pin(call.copies.find_asset(&message, &call.head, reply)).await;
                 }
                 Some(status) if status.is_success() || status == StatusCode::NOT_MODIFIED => {
-                    call.remember(&message, &mut reply, begun);
+                    call.remember(&message, is_declared_safe, &mut reply, begun);
                 }
                 _ => {}
             }
@@ -95,13 +96,27 @@ async fn ask_newest(
     ask.await.unwrap_or_else(|| Status::unavailable("no copy answers").into_http())
 }
 
+impl Copies {
+    /// The status with which the newest copy answers a request of the node's own. `None` if it does not.
+    pub(crate) async fn status_of(self: Arc<Self>, page: HttpRequest) -> Option<StatusCode> {
+        let (head, ()) = Request::builder().header(SHADOW, "1").body(()).ok()?.into_parts();
+        HttpReply::status_of(&ask_newest(self, Arc::new(page), Box::new(head), Body::empty()).await)
+    }
+}
+
 impl Forwarding {
     fn is_shadowed(&self) -> bool {
         find_header(&self.head.headers, &SHADOW).is_some()
     }
 
     /// Notes a safe request that has succeeded, for the next deploy.
-    fn remember(&self, request: &HttpRequest, reply: &mut Response<Body>, begun: Duration) {
+    fn remember(
+        &self,
+        request: &HttpRequest,
+        is_declared_safe: bool,
+        reply: &mut Response<Body>,
+        begun: Duration,
+    ) {
         let path = request.path();
         if assets::is_hashed(path) {
             self.copies.pages.lock().served_asset(path);
@@ -121,7 +136,15 @@ impl Forwarding {
             {
                 pages.answered_at_once(path, &content);
             }
-            pages.succeeded(request, is_personal(request, self.affinity, &self.head.headers), now);
+            let is_personal = is_personal(request, self.affinity, &self.head.headers);
+            let harmless = if is_declared_safe {
+                Harmless::Declared
+            } else if HttpReply::of(reply).is_some_and(|it| is_cacheable(&it.headers)) {
+                Harmless::Cacheable
+            } else {
+                Harmless::Unknown
+            };
+            pages.succeeded(request, if is_personal { Sender::User } else { Sender::Anybody }, harmless, now);
         }
     }
 }

@@ -216,6 +216,9 @@ impl Containers {
                     self.decide(pool, id, Change::StopAndReplace(image));
                 }
             }
+            Some((id, Change::Replace(image))) if pool.replaces_stopped_container(self.wanted()) => {
+                self.decide(pool, id, Change::StopAndReplace(image));
+            }
             Some((id, change)) => self.decide(pool, id, change),
             None => {}
         }

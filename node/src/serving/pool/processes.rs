@@ -53,7 +53,7 @@ impl Pool {
     fn follow_plan(&mut self) {
         self.retire_silent_copies();
         self.waits_for = self.run.incarnation.home.guard.wait_for_earlier(&self.run.incarnation.ward);
-        if self.waits_for.is_some() {
+        if self.waits_for.is_some() || self.is_between_releases() {
             return;
         }
 
@@ -75,9 +75,10 @@ impl Pool {
 
             match step {
                 Some(Step::Retire(index)) => {
-                    // If only one can run, new calls wait meanwhile.
-                    let patience =
-                        if is_exclusive { self.run.spec.grace } else { self.run.time_for_last_calls() };
+                    if is_exclusive && self.waits_for_writes(index) {
+                        return;
+                    }
+                    let patience = self.run.patience();
                     self.pass_on_sessions(index);
                     match self.time_as_spare(index) {
                         Some(time) => {
@@ -122,7 +123,7 @@ impl Pool {
             if leaving >= self.run.serve.copies.max(MAX_SILENT_COPIES) {
                 return;
             }
-            self.retire(index, self.run.spec.grace, self.run.time_for_last_calls(), false);
+            self.retire(index, self.run.spec.grace, self.run.patience(), false);
 
             let worker = &self.members[index].worker;
             let text = format!(

@@ -195,6 +195,11 @@ impl Pool {
         self.trial.as_ref().filter(is_rolling)?.run.release.get()?.image()
     }
 
+    /// Whether a container has to end before the one that replaces it starts, if the service has so many.
+    pub(super) fn replaces_stopped_container(&self, wanted: usize) -> bool {
+        self.run.program.stops_first(wanted) && !self.trial.as_ref().is_some_and(|it| it.has_passed)
+    }
+
     pub(super) fn begin_canary(&mut self) {
         if let Some((member, _)) = self.trial.as_ref().and_then(|trial| trial.candidate.as_ref()) {
             member.worker.outgoing.set_shadowed(false);
@@ -238,6 +243,7 @@ impl Pool {
         let has_passed = candidate.is_some();
         let control = self.trial.as_mut().and_then(|trial| trial.control.take());
         self.end_trial(Progress::Down);
+        self.gap.release_chosen();
         self.look_at_spares();
 
         if let Some((member, list)) = control {
@@ -265,6 +271,7 @@ impl Pool {
     /// Ends the trial, and lets its candidate finish its calls.
     pub(super) fn end_trial(&mut self, end: Progress) {
         self.end_control();
+        self.gap.trial_ended();
         self.has_lent_a_copy = false;
         if let Some(waiting) = self.waiting_trial.take() {
             waiting.progress.send_replace(end.clone());
@@ -293,6 +300,9 @@ impl Pool {
         let member = self.members.iter().find(|member| member.worker.number == number);
         let was_stopped = ended.kind == ExitKind::Stopped && ended.error.is_none();
         if candidate.is_some() || trial.candidate.is_none() && member.is_none_or(is_new) && !was_stopped {
+            if candidate.is_none() && self.run.is_exclusive() {
+                self.gap.release_failed();
+            }
             self.end_trial(failed(ended));
         }
     }

@@ -81,7 +81,8 @@ pub fn named_route(path: &str) -> Option<&str> {
     Some(service_and_route(path).1).filter(|route| !route.is_empty())
 }
 
-/// Whether a request may be hedged, repeated and shadowed, unless its path is [excepted](is_excepted).
+/// Whether a request may be hedged, repeated and shadowed, unless its path is [excepted](is_excepted) or its address
+/// [holds a token](visit::holds_token).
 pub fn is_safe(method: &Method, has_body: bool, is_upgrade: bool) -> bool {
     [Method::GET, Method::HEAD, Method::OPTIONS].contains(method) && !has_body && !is_upgrade
 }
@@ -91,12 +92,37 @@ pub fn is_excepted(once: &[String], path: &str) -> bool {
     if once.is_empty() {
         return false;
     }
-    let matches = |pattern: &str, path: &str| fits(pattern, path) || pattern.strip_suffix("/*") == Some(path);
     let plain = plain_spelling(path);
     once.iter().any(|pattern| {
         let pattern_plain = plain_spelling(pattern);
-        matches(pattern, path) || matches(&pattern_plain, &plain)
+        matches_path(pattern, path) || matches_path(&pattern_plain, &plain)
     })
+}
+
+/// Whether one of the patterns in `safe` matches a path. `/items/*` also matches `/items`.
+///
+/// It has to match both as it is spelled and as a router may read it, so that `/items/../login` is not taken for an item.
+pub fn is_declared_safe(safe: &[String], path: &str) -> bool {
+    safe.iter().any(|pattern| {
+        matches_path(pattern, path)
+            && (pattern == "/*" || matches_path(&plain_spelling(pattern), &plain_spelling(path)))
+    })
+}
+
+/// Whether any spelling of a path leads into the folder in which `wardkeep up` keeps its data.
+pub fn leads_into_our_data(path: &str) -> bool {
+    // Nearly all paths lack both.
+    if !path.contains(['.', '%']) {
+        return false;
+    }
+    // Some servers decode twice.
+    let once = percent_decode_str(path).decode_utf8_lossy();
+    let twice = percent_decode_str(&once).decode_utf8_lossy();
+    twice.split(['/', '\\', ';']).any(|part| part.eq_ignore_ascii_case(".wardkeep"))
+}
+
+fn matches_path(pattern: &str, path: &str) -> bool {
+    fits(pattern, path) || pattern.strip_suffix("/*") == Some(path)
 }
 
 /// A path or a pattern without what some routers ignore: letter case, percent-encoding, doubled and final slashes, `.` and `..`,
@@ -115,7 +141,7 @@ fn plain_spelling(path: &str) -> String {
     format!("{root}{}", segments.join("/"))
 }
 
-/// Checks the patterns of `once`.
+/// Checks the patterns of `once` or `safe`.
 ///
 /// # Errors
 /// Says in one line what is wrong.

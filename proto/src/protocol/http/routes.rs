@@ -110,6 +110,13 @@ pub fn display(route: &str) -> String {
     route.replacen('/', " /", 1)
 }
 
+/// The pattern for `safe` or `once` that matches the paths of a route: `/users/*`.
+pub fn pattern(route: &str) -> String {
+    let parts =
+        route.split('/').skip(1).map(|part| if part.starts_with('{') || part == "..." { "*" } else { part });
+    parts.map(|part| format!("/{part}")).collect()
+}
+
 struct Named {
     path: Uri,
     uses: u64,

@@ -1,8 +1,9 @@
-//! What the head of a request says about whether a deploy may send it again. Pure. Each guess errs towards leaving a request alone.
+//! What the head of a request says about whether it may be sent again. Pure. Each guess errs towards leaving a request alone.
 
 use http::{HeaderMap, Method, header, uri::PathAndQuery};
+use percent_encoding::percent_decode_str;
 
-use super::{items, message::HttpRequest, routes::fold};
+use super::{assets::is_hashed, items, message::HttpRequest, routes::fold};
 use crate::{affinity::COOKIE_PREFIX, headers::find_header};
 
 /// A header or a parameter with one of these in its name has a credential.
@@ -81,6 +82,36 @@ fn is_token(segment: &str) -> bool {
         || segment.contains(['@', ';'])
 }
 
+/// Whether an address may be good for one request only, or may count or do something: a login link, a ping, an `unsubscribe`.
+pub fn holds_token(path: &str, query: Option<&str>) -> bool {
+    let is_encoded_token =
+        |text: &str| text.len() >= MIN_TOKEN_BYTES && is_token(&percent_decode_str(text).decode_utf8_lossy());
+    let is_secret = |pair: &str| {
+        let (name, value) = pair.split_once('=').unwrap_or((pair, pair));
+        is_credential(name) || is_encoded_token(value) || has_word(value, &ACTIONS)
+    };
+
+    if query.is_some_and(|query| query.split('&').any(is_secret)) {
+        return true;
+    }
+    (has_word(path, &ACTIONS) || path.split('/').any(is_encoded_token)) && !is_hashed(path)
+}
+
+/// Whether a reply says that caches may give it to others. Asking for it again then does nothing.
+pub fn is_cacheable(reply: &HeaderMap) -> bool {
+    let mut is_allowed = false;
+    for directive in items(reply, &header::CACHE_CONTROL) {
+        let directive = String::from_utf8_lossy(directive).to_ascii_lowercase();
+        match directive.split_once('=').unwrap_or((&directive, "")) {
+            ("no-store" | "no-cache" | "private", _) => return false,
+            ("public", _) => is_allowed = true,
+            ("max-age" | "s-maxage", seconds) => is_allowed |= seconds.parse::<u64>().is_ok_and(|it| it > 0),
+            _ => {}
+        }
+    }
+    is_allowed && !reply.contains_key(header::SET_COOKIE)
+}
+
 /// Whether a redirect to this address asks the user to log in.
 pub fn is_login(location: &str) -> bool {
     let location = location.to_ascii_lowercase();
@@ -132,7 +163,7 @@ impl HttpRequest {
 
     /// Whether its address may have a credential that is good for only one request.
     pub fn has_token(&self) -> bool {
-        self.has_parameter(is_credential) || has_word(self.path(), &ACTIONS)
+        holds_token(self.path(), self.target.query())
     }
 
     /// Whether it has a cookie of the application, or a credential.
@@ -153,8 +184,7 @@ impl HttpRequest {
 
     /// Whether anybody might make this request, at any time.
     pub fn is_public(&self) -> bool {
-        let has_secret = || self.has_session() || self.path().split('/').any(is_token);
-        self.method == Method::GET && !self.has_query() && !has_secret() && !self.is_long_poll()
+        self.method == Method::GET && !self.has_query() && !self.has_session() && !self.is_long_poll()
     }
 }
 

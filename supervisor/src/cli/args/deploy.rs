@@ -59,7 +59,7 @@ pub struct DeployArgs {
     /// Let old and new containers write to the service's volumes at the same time
     #[arg(long, requires = "ward")]
     pub share_volumes: bool,
-    /// Watch the service for this long after the rollout, and roll back if it begins to fail
+    /// Wait this long after the rollout, and roll back if the release fails where the old one works [default: 10m, in the background]
     #[arg(long, value_name = "DURATION", value_parser = time, requires = "ward")]
     pub watch: Option<Duration>,
     /// A name for the new release. Nodes that join later know it by WARDKEEP_RELEASE=NAME

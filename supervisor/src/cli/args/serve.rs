@@ -223,7 +223,7 @@ pub struct HttpArgs {
     /// Paths whose GET changes something, such as '/login/*'. They are never hedged, repeated or shadowed
     #[arg(long, value_name = "PATTERNS", value_delimiter = ',', value_parser = path_pattern, help_heading = "HTTP")]
     pub once: Vec<String>,
-    /// Believe the X-Forwarded-* headers of this address or network, such as 10.0.0.0/8. Can be repeated
+    /// Believe the X-Forwarded-* headers of this address or network, such as 10.0.0.0/8. Can be repeated [default: 127.0.0.1 and ::1]
     #[arg(long = "trusted-proxy", value_name = "ADDR", value_delimiter = ',', help_heading = "HTTP")]
     pub trusted_proxies: Vec<String>,
     /// Keep each visitor with one server, by a cookie of wardkeep's own
@@ -251,10 +251,10 @@ fn path_pattern(text: &str) -> Result<String, String> {
 /// The flags of `up` and `proxy` for methods.
 #[derive(Args, Clone, Debug, Default)]
 pub struct MethodArgs {
-    /// Methods without side effects, such as '*/Get*,*/List*'. They are hedged and repeated
+    /// Methods without side effects, such as '*/Get*,*/List*', or HTTP paths, such as '/items/*'. They are hedged and repeated
     #[arg(long, value_name = "PATTERNS", value_delimiter = ',', value_parser = pattern)]
     pub safe: Vec<String>,
-    /// Methods that change something, but may run more than once
+    /// Methods that change something, but may run more than once. They are retried, and not hedged
     #[arg(long, value_name = "PATTERNS", value_delimiter = ',', value_parser = pattern)]
     pub idempotent: Vec<String>,
     /// A .proto file with services, for servers without reflection. Can be repeated
@@ -267,7 +267,10 @@ pub struct MethodArgs {
 
 fn pattern(text: &str) -> Result<String, String> {
     let pattern = text.trim().to_owned();
-    wardkeep_proto::patterns::check(std::slice::from_ref(&pattern)).map(|()| pattern)
+    let is_path = pattern.starts_with('/');
+    let check =
+        if is_path { wardkeep_proto::protocol::http::check_paths } else { wardkeep_proto::patterns::check };
+    check(std::slice::from_ref(&pattern)).map(|()| pattern)
 }
 
 /// Arguments of `up`.
@@ -288,9 +291,9 @@ pub struct UpArgs {
     /// How many requests each copy handles at once. Further ones wait in one queue
     #[arg(long, value_name = "N", value_parser = wardkeep_config::proxy::parse_workers)]
     pub workers: Option<std::num::NonZeroU16>,
-    /// At a restart, stop the command before starting it again. Calls wait meanwhile
-    #[arg(long, requires = "command")]
-    pub stop_first: bool,
+    /// Stop the command before starting it again, while calls wait. With =false, the new process starts first [default: true for one copy]
+    #[arg(long, requires = "command", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub stop_first: Option<bool>,
     /// Repeat, refuse and replace nothing by wardkeep's own judgement, and record what it would have done
     #[arg(long)]
     pub observe: bool,

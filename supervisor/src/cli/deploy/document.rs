@@ -85,6 +85,8 @@ pub(crate) fn document(deploy: &Deploy) -> Json {
         "outcome": (deploy.outcome() != DeployOutcome::Unspecified).then(|| word(deploy.outcome())),
         "text": deploys::state(deploy),
         "unproven": deploy.unproven,
+        "stops_first": deploy.stops_first,
+        "left_out_routes": Vec::from_iter(deploy.left_out_routes.iter().map(|it| wardkeep_proto::protocol::http::routes::display(it))),
         "started_at": rfc3339(deploy.started_at),
         "ended_at": rfc3339(deploy.stage_since.filter(|_| deploy.stage() == DeployStage::End)),
         "nodes": nodes.collect::<Json>(),

@@ -14,12 +14,16 @@ use wardkeep_console::operator::{
 use wardkeep_proto::{
     date,
     text::clean,
-    v1::{Deploy, DeployStage, Fleet, GetFleetRequest, WatchOutputRequest, operator_client::OperatorClient},
+    v1::{
+        Deploy, DeployOutcome, DeployStage, Fleet, GetFleetRequest, WatchOutputRequest,
+        operator_client::OperatorClient,
+    },
 };
 use wardkeep_report::{
     deploys,
     format::{now, one_line},
 };
+use wardkeep_server::deploys::undo_check;
 
 use super::changes;
 use crate::cli::change::ask;
@@ -95,7 +99,12 @@ impl Follower<'_> {
             };
             self.show_output(deploy).await;
             if deploy.stage() == DeployStage::End {
-                return Ok(deploy.clone());
+                seen.send_replace(deploy.clone());
+                if let Some(ended) = self.after_watch(deploy, &fleet) {
+                    return Ok(ended);
+                }
+                sleep(POLL_INTERVAL).await;
+                continue;
             }
 
             let before = seen.send_replace(deploy.clone());
@@ -108,7 +117,7 @@ impl Follower<'_> {
             if deploy.asks_until.is_some() {
                 self.review(deploy).await;
             } else {
-                self.show_progress(deploy, &fleet);
+                self.show_progress(deploy);
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -127,14 +136,47 @@ impl Follower<'_> {
         }
     }
 
-    fn show_progress(&mut self, deploy: &Deploy, fleet: &Fleet) {
+    /// The deploy as it has turned out. `None` while the watch goes on that the operator has asked for.
+    fn after_watch(&mut self, deploy: &Deploy, fleet: &Fleet) -> Option<Deploy> {
+        if deploy.request.as_ref().is_none_or(|it| it.watch.is_none()) {
+            return Some(deploy.clone());
+        }
+        for undo in &fleet.deploys {
+            let Some(check) = undo_check(undo).filter(|it| it.deploy == deploy.id) else { continue };
+            if undo.stage() != DeployStage::End {
+                self.show_progress(undo);
+                return None;
+            }
+            if undo.outcome() == DeployOutcome::Passed {
+                let why = format!("after the rollout, {}", check.why);
+                let not_back = undo.not_back.clone();
+                return Some(Deploy {
+                    outcome: DeployOutcome::Worse.into(),
+                    why,
+                    not_back,
+                    ..deploy.clone()
+                });
+            }
+        }
+
+        let Some(state) = deploys::watch(deploy, &fleet.deploys, now(fleet)) else {
+            return Some(deploy.clone());
+        };
+        if state != self.shown {
+            self.session.out.progress(&format!("{state} ..."));
+            self.shown = state;
+        }
+        None
+    }
+
+    fn show_progress(&mut self, deploy: &Deploy) {
         let state = one_line(&deploys::state(deploy));
         if state != self.shown {
             self.session.out.progress(&format!("{state} ..."));
             self.shown = state;
             self.shown_at = Instant::now();
         } else if self.shown_at.elapsed() >= PROGRESS_INTERVAL {
-            self.session.out.progress(&format!("  {}", one_line(&deploys::progress(deploy, now(fleet)))));
+            self.session.out.progress(&format!("  {}", one_line(&deploys::progress(deploy))));
             self.shown_at = Instant::now();
         }
     }
@@ -168,6 +210,10 @@ impl Follower<'_> {
     /// Asks once. The deploy goes on meanwhile, and may yet be stopped as broken.
     async fn review(&mut self, deploy: &Deploy) {
         match &mut self.question {
+            Question::NotAsked if deploy.stage() == DeployStage::Prepare => {
+                let question = "The files of the old release are gone. If the new one is broken, there is no way back.\nStop the only copy all the same?";
+                self.question = Question::Open(spawn_blocking(|| ask(question)));
+            }
             Question::NotAsked => {
                 let examples = changes::examples(self.session, deploy).await;
                 let changes = changes::text(deploy, &examples, &self.session.out);

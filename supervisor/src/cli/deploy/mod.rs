@@ -21,14 +21,13 @@ use wardkeep_proto::{
     duration,
     v1::{Deploy, DeployOutcome, DeployRequest, DeployStage, Fleet, Ward, deploys_client::DeploysClient},
 };
-use wardkeep_report::format::quoted;
 use wardkeep_report::{
     containers, deploys,
-    format::{count, one_line},
+    format::{count, one_line, quoted},
     links,
     names::{name_of, short_name},
     releases::followers,
-    repeats,
+    repeats::{self, Declaring},
 };
 use wardkeep_server::deploys::is_undo;
 
@@ -48,6 +47,7 @@ pub(crate) async fn run(session: &Session, args: &DeployArgs) -> Result<Exit, Fa
     let (_, fleet) = session.fleet_to_change().await?;
     let (mut request, scope) = request(&fleet, args)?;
     request.ask = !args.change.yes && !args.change.detach && !session.out.format.is_json() && has_terminal();
+    request.accept_no_undo = args.change.yes;
     expected::check(session, &fleet, &request).await?;
     if request.nodes.is_empty() {
         name_stopped_machines(session, &fleet);
@@ -95,7 +95,10 @@ pub(crate) async fn run(session: &Session, args: &DeployArgs) -> Result<Exit, Fa
         };
     }
     let examples = changes::examples(session, &deploy).await;
-    let mut text = report(&deploy, args, &examples, supplied.as_ref().map(Supplied::summary), &session.out);
+    let service = fleet.wards.iter().find(|it| short_name(it) == deploys::subject(&deploy));
+    let declaring = service.map_or(Declaring::InFile, Declaring::of);
+    let supplied = supplied.as_ref().map(Supplied::summary);
+    let mut text = report(&deploy, args, &examples, supplied, declaring, &session.out);
     let mut on_other_releases = Vec::new();
     if deploy.stage() == DeployStage::End {
         let now = session.fleet().await.map(|(_, now)| now).unwrap_or_default();
@@ -135,10 +138,14 @@ pub(crate) async fn ward(
         nodes,
         reason: reason.to_owned(),
         actor: actor(),
+        // The other command has been confirmed.
+        accept_no_undo: true,
         ..Default::default()
     };
     let deploy = follow(session, &watch::Sender::new(start(session, request).await?)).await?;
-    session.out.progress(report(&deploy, &DeployArgs::default(), &[], None, &session.out).trim_end());
+    session.out.progress(
+        report(&deploy, &DeployArgs::default(), &[], None, Declaring::InFile, &session.out).trim_end(),
+    );
     match exit(&deploy) {
         Exit::Ok => Ok(()),
         exit => Err(Failure::new(

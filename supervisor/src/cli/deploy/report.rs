@@ -2,11 +2,15 @@
 
 use humantime::format_duration;
 use wardkeep_console::operator::{deploy_table, options::Format, out::Out};
-use wardkeep_proto::v1::{Deploy, DeployOutcome, DeployStage};
+use wardkeep_proto::{
+    date,
+    v1::{Deploy, DeployOutcome, DeployStage},
+};
 use wardkeep_report::{
     deploys,
     format::{list, one_line, quoted, some},
     proof,
+    repeats::Declaring,
 };
 use wardkeep_server::deploys::{Subject, is_undo};
 
@@ -25,6 +29,7 @@ pub(super) fn report(
     args: &DeployArgs,
     examples: &[Example],
     supplied: Option<String>,
+    declaring: Declaring,
     out: &Out,
 ) -> String {
     if deploy.stage() != DeployStage::End {
@@ -49,15 +54,32 @@ pub(super) fn report(
     }
     lines.extend(deploys::release_command(deploy));
     lines.extend(deploys::followers(deploy));
-    lines.push(deploys::verdict(deploy));
     for line in lines {
         text += &out.paragraph(one_line(&line).trim_start(), if line.starts_with(' ') { 2 } else { 0 });
     }
+
+    if deploy.outcome() == DeployOutcome::Passed && !is_undo(deploy) {
+        for (what, line) in proof::not_allowed(deploy, declaring) {
+            text += &format!("{}  {}\n", out.paragraph(&one_line(&what), 0), one_line(&line));
+        }
+    }
+    if let Some(until) = date(deploy.watch_until).filter(|_| args.watch.is_none()) {
+        let until = until.format("%T");
+        text += &out.paragraph(
+            &format!(
+                "It is watched until {until} UTC, and goes back if it fails where the old release works."
+            ),
+            0,
+        );
+    }
+    text += &out.paragraph(&one_line(&deploys::verdict(deploy)), 0);
     text + &advice(deploy, args, out)
 }
 
 fn idle_nodes(deploy: &Deploy) -> Option<String> {
-    let Subject::Ward(_) = Subject::of(deploy) else { return None };
+    if deploy.stops_first || matches!(Subject::of(deploy), Subject::Node(_)) {
+        return None;
+    }
     let idle = deploy.targets.iter().filter(|it| it.shadow_calls + it.canary_calls == 0);
     some(&list(idle.map(|it| &it.node), 5)).map(|nodes| format!("No calls on: {nodes}"))
 }

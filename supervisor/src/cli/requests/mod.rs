@@ -3,7 +3,10 @@
 pub(super) mod document;
 mod source;
 
-use std::{collections::HashSet, time::Duration};
+use std::{
+    collections::{BTreeSet, HashSet},
+    time::Duration,
+};
 
 use chrono::Utc;
 use serde_json::json;
@@ -22,7 +25,7 @@ use wardkeep_proto::{
     requests::{SLOW, query::MAX_RECORDS},
     v1::{Fleet, RequestList, RequestQuery, RequestRecord},
 };
-use wardkeep_report::{names::short_name, requests::error_id};
+use wardkeep_report::{format::one_line, names::short_name, requests::error_id};
 
 use self::source::Source;
 use crate::cli::{
@@ -70,6 +73,10 @@ pub(crate) async fn run(session: &Session, args: &RequestsArgs) -> Result<Exit, 
     };
     print(out, &requests, text)?;
     note_silence(out, silent);
+    let reads = requests.iter().filter(|it| query.id.is_empty() && it.route.starts_with("GET "));
+    for line in BTreeSet::from_iter(reads.filter_map(wardkeep_report::requests::line_to_hedge)) {
+        out.note(&one_line(&format!("(sent only once; if that path only reads, give its ward {line})")));
+    }
     if requests.is_empty() {
         out.progress("(no such request is remembered; records do not outlast a restart)");
     } else if requests.len() == query.limit as usize && args.limit.is_none() {

@@ -78,13 +78,17 @@ pub(super) fn source(args: &UpArgs, working_folder: &Path) -> Result<Source, Str
         return Err("--probe and --http2 are for HTTP; add --protocol http".to_owned());
     }
     let speaks = if is_http { "http" } else { "grpc" };
-    let stop_first = args.stop_first;
     let mut ward = toml::toml! {
         name = name
         command = command
         copies = copies
-        serve = { protocol = speaks, http2 = http2, port = port, stop_first = stop_first, proto = protos, proto_path = folders }
+        serve = { protocol = speaks, http2 = http2, port = port, proto = protos, proto_path = folders }
     };
+    if let Some(stop_first) = args.stop_first
+        && let Some(toml::Value::Table(serve)) = ward.get_mut("serve")
+    {
+        serve.insert("stop_first".to_owned(), stop_first.into());
+    }
     if let Some(workers) = args.workers
         && let Some(toml::Value::Table(serve)) = ward.get_mut("serve")
     {
@@ -97,7 +101,7 @@ pub(super) fn source(args: &UpArgs, working_folder: &Path) -> Result<Source, Str
 }
 
 pub(super) fn add_to_proxy(args: &UpArgs, file: &mut ProxyFile) {
-    file.trusted_proxies.extend(args.http.trusted_proxies.iter().cloned());
+    file.trust(&args.http.trusted_proxies);
     file.affinity = args.affinity.clone().or(file.affinity.take());
     args.access_log.add_to(file);
     file.sticky |= args.http.sticky;
