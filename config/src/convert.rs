@@ -597,6 +597,9 @@ impl WardEntry {
             Some(false) => program.start_first(),
             None => program,
         };
+        if self.serve.as_ref().is_some_and(|serve| serve.open_port) {
+            program = program.open_port();
+        }
         program = with(program, self.engine.clone(), Program::in_containers);
         if let Some(serve) = self.serve.as_ref().filter(|serve| !serve.proto.is_empty()) {
             if serve.descriptors.is_some() {

@@ -101,33 +101,52 @@ impl ProcessType {
             || text.split(|c: char| !c.is_ascii_alphanumeric()).any(|word| SCHEDULERS.contains(&word))
     }
 
-    fn first_word(&self) -> &str {
-        self.command.split_whitespace().next().unwrap_or_default()
-    }
-
-    /// Whether the program can take the place of its shell, and so gets the signals itself.
-    fn is_one_program(&self) -> bool {
-        !self.command.contains(OPERATORS) && !BUILT_IN[1..].contains(&self.first_word())
+    /// What prepares the program, as in `cd backend && `, and the rest.
+    fn parts(&self) -> (&str, &str) {
+        let command = &self.command;
+        let after_last = command.rfind("&&").map(|at| at + 2).max(command.rfind(';').map(|at| at + 1));
+        let (before, last) = command.split_at(after_last.unwrap_or_default());
+        let last = last.trim_start();
+        let is_plain_list = !before.replace("&&", "").contains(['|', '&', '(', '`', '{', '#', '\\'])
+            && shlex::split(before).is_some();
+        if is_plain_list && is_one_program(last) {
+            command.split_at(command.len() - last.len())
+        } else {
+            ("", command)
+        }
     }
 
     /// The value of `command`.
     fn command_value(&self) -> Value {
-        let sets_variables = self.first_word().contains('=');
-        let needs_shell =
-            self.command.contains(SHELL) || BUILT_IN.contains(&self.first_word()) || sets_variables;
+        let needs_shell = self.command.contains(SHELL)
+            || BUILT_IN.contains(&first_word(&self.command))
+            || first_word(&self.command).contains('=');
         if !needs_shell {
             return self.command.as_str().into();
         }
 
-        let prefix = if !self.is_one_program() || self.first_word() == "exec" {
+        let (before, last) = self.parts();
+        let prefix = if !is_one_program(last) || first_word(last) == "exec" {
             ""
-        } else if sets_variables {
+        } else if first_word(last).contains('=') {
             "exec env "
         } else {
             "exec "
         };
-        vec!["sh".to_owned(), "-c".to_owned(), format!("{prefix}{}", self.command)].into()
+        vec!["sh".to_owned(), "-c".to_owned(), format!("{before}{prefix}{last}")].into()
     }
+}
+
+fn first_word(command: &str) -> &str {
+    command.split_whitespace().next().unwrap_or_default()
+}
+
+/// Whether a program can take the place of its shell, and so gets the signals itself.
+fn is_one_program(command: &str) -> bool {
+    let word = first_word(command);
+    !command.contains(OPERATORS)
+        && !BUILT_IN[1..].contains(&word)
+        && !["", "done", "fi", "esac", "wait", "exit"].contains(&word)
 }
 
 /// The text of the file, after its header.
@@ -177,7 +196,8 @@ pub fn project_file(types: &[ProcessType], layout: &Layout) -> String {
         }
         line("grace = \"10m\"", "time to finish its task when it is stopped");
         // Others may be wrappers that pass on no signal.
-        if process.is_one_program() && process.command.contains("celery ") {
+        let (_, program) = process.parts();
+        if is_one_program(program) && program.contains("celery ") {
             line("stop_to = \"program\"", "its children would drop their tasks at the signal");
         }
         if process.is_scheduler() {

@@ -136,6 +136,9 @@ pub struct ProxyFile {
     /// For `up`: the HTTP wards of its own file that its entrance serves.
     #[serde(skip)]
     pub own_http_wards: Vec<String>,
+    /// In `up`: the wards that the entrance serves, if there are several and nothing says which are public.
+    #[serde(skip)]
+    pub unnamed_wards: Vec<String>,
     /// Where it keeps the directory, for a start without the supervisor.
     #[serde(skip)]
     pub directory_file: Option<PathBuf>,

@@ -151,6 +151,13 @@ impl Source {
         })?;
         proxy.protocol = self.protocol.or(proxy.protocol);
         assign_http_wards(&node.ward, &mut proxy).map_err(|wrong| format!("{}: {wrong}", path.display()))?;
+        let serving = node.ward.iter().filter(|it| it.serve.is_some() && it.engine.is_none());
+        let served =
+            Vec::from_iter(serving.filter(|it| !it.is_http() || proxy.own_http_wards.contains(&it.name)));
+        if served.len() > 1 && proxy.services.is_empty() && !proxy.is_http() {
+            proxy.unnamed_wards = served.iter().map(|it| it.name.clone()).collect();
+        }
+
         let mut given = self.given.clone();
         if supervisor.data_dir.is_none() && supervisor.store.is_none() {
             // `up` keeps the data in the project's folder.

@@ -1,5 +1,6 @@
 //! The folder `.wardkeep` of a project that `wardkeep up` runs: its data, and how other commands find it.
 
+pub mod jobs_mark;
 mod links;
 pub mod started;
 
@@ -49,7 +50,9 @@ const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
 /// A project that is up, until this is dropped.
 pub struct Project {
-    /// Without links, which may move.
+    /// As the user has named it.
+    folder: PathBuf,
+    /// Its data, without links, which may move.
     dir: PathBuf,
     address: File,
     /// What the user should know about the place of the data.
@@ -61,7 +64,7 @@ impl Project {
     /// Says in one line why not, such as that the project is up already.
     pub async fn open(folder: &Path) -> Result<Self, String> {
         let mut project = match files::take_named(ADDRESS) {
-            Some(inherited) => Self::of_lock(inherited.into())
+            Some(inherited) => Self::of_lock(folder, inherited.into())
                 .map_err(|error| format!("cannot find the data of {}: {error}", folder.display()))?,
             None => Self::lock(folder).await?,
         };
@@ -70,15 +73,16 @@ impl Project {
     }
 
     /// The data is where the locked file is, wherever the project's name leads by now.
-    fn of_lock(address: File) -> io::Result<Self> {
+    fn of_lock(folder: &Path, address: File) -> io::Result<Self> {
         let mut dir = fs::canonicalize(format!("/proc/self/fd/{}", address.as_raw_fd()))?;
         dir.pop();
         files::keep(ADDRESS, &address)?;
-        Ok(Self { dir, address, notices: Vec::new() })
+        Ok(Self { folder: folder.to_owned(), dir, address, notices: Vec::new() })
     }
 
     async fn lock(folder: &Path) -> Result<Self, String> {
         let (dir, notice) = links::choose(folder)?;
+        jobs_mark::check(folder, &dir)?;
         let cannot = |error: io::Error| {
             format!(
                 "cannot keep data in {}: {error}; run it in a folder to which you can write",
@@ -98,7 +102,7 @@ impl Project {
                     address.set_len(0).map_err(cannot)?;
                     return Ok(Self {
                         notices: Vec::from_iter(notice),
-                        ..Self::of_lock(address).map_err(cannot)?
+                        ..Self::of_lock(folder, address).map_err(cannot)?
                     });
                 }
                 Err(TryLockError::WouldBlock) => tokio::time::sleep(LOCK_PAUSE).await,
@@ -106,6 +110,10 @@ impl Project {
             }
         }
         Err(format!("{} is up already; see `wardkeep status`, or stop it first", folder.display()))
+    }
+
+    pub fn folder(&self) -> &Path {
+        &self.folder
     }
 
     pub fn path(&self, name: &str) -> PathBuf {

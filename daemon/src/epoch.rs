@@ -7,6 +7,7 @@
 use std::{
     fs,
     io::{self, Write as _},
+    os::unix::fs::DirBuilderExt as _,
     path::Path,
 };
 
@@ -38,7 +39,7 @@ pub(crate) fn next(data_dir: Option<&Path>) -> Result<Epoch, Error> {
     let Some(dir) = data_dir else { return Ok(Epoch { number: now, _lock: None }) };
     let file = dir.join("epoch");
     let cannot = |source| SupervisorError::DataDir { path: file.clone(), source };
-    fs::create_dir_all(dir).map_err(cannot)?;
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(cannot)?;
     let lock = lock(dir)?;
     let last = match fs::read_to_string(&file) {
         Ok(text) => Some(text.trim().parse::<u64>().map_err(|e| {

@@ -128,7 +128,7 @@ pub enum SupervisorError {
     },
     /// Another user of this machine tried to make a change.
     #[error(
-        "only {allowed} can make changes at this supervisor, and this request came from {who}; run the command \
+        "only {allowed} can use this supervisor, and this request came from {who}; run the command \
          as {allowed}, or start the supervisor with --insecure to allow everyone"
     )]
     NotAllowed {
@@ -258,7 +258,7 @@ impl SupervisorError {
             Self::Unfit(_) => ("UNFIT_CONFIG", FailedPrecondition, "The configuration was not applied."),
             Self::NotForgotten { .. } => ("NOT_FORGOTTEN", FailedPrecondition, "That node is in use."),
             Self::NotAllowed { .. } => {
-                ("NOT_ALLOWED", Code::PermissionDenied, "You are not allowed to change that.")
+                ("NOT_ALLOWED", Code::PermissionDenied, "You are not allowed to do that.")
             }
             Self::FatalRequest { .. } => {
                 ("FATAL_REQUEST", FailedPrecondition, "The service had problems with this request.")

@@ -24,6 +24,7 @@ pub mod jobs;
 #[doc(hidden)]
 pub mod join_secrets;
 mod launcher;
+mod node_limits;
 mod notify;
 mod part_of_up;
 #[doc(hidden)]

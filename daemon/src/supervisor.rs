@@ -255,11 +255,12 @@ impl<L: Listener> Supervisor<L> {
         let (health, relay) = services(&lasting, &stop)?;
         let service = service_fn(move |request| relay.serve(request).map(Ok));
         // Without a certificate, the page is for those who could ask the same over gRPC.
-        let may_look: fn(Peer) -> bool = match &tls {
-            Some(_) => Peer::is_own,
-            None if builder.public_metrics && !builder.insecure => |peer| matches!(peer, Peer::User(_)),
-            None => |_| true,
-        };
+        let may_look: fn(Peer) -> bool =
+            if tls.is_none() && open_to.is_some() && (builder.insecure || !builder.public_metrics) {
+                |_| true
+            } else {
+                Peer::is_own
+            };
         // The page calls as an unknown user, who may only look.
         let looking = access::guarded(service.clone(), false, error_buffer.clone())?;
         let pages = web::read_only(Arc::new(looking), may_look, stop.clone());

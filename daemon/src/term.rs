@@ -152,7 +152,7 @@ impl Term {
             notify_failures,
             error_buffer.clone(),
         );
-        let limits = Some(v1::CallLimits { schedules: Vec::new(), ..config.limits.clone() });
+        let limits = Some(crate::node_limits::for_nodes(config.limits.clone()));
         let rules = watch::Sender::new(v1::RequestRules { key: request_key, limits, ..Default::default() });
         let attend =
             attend::Attend::new(to_fleet.clone(), lasting.sessions, error_buffer.clone(), rules.subscribe());

@@ -226,7 +226,11 @@ impl Stores {
                         return Err(StoreError::of("the export is damaged: its hash is wrong"));
                     }
                     let jobs = self.jobs.as_mut().unwrap_or(&mut self.history).as_mut();
-                    let held = if holds(&expected) { jobs::sql::hold_unrepeatable(jobs)? } else { 0 };
+                    let mut held = 0;
+                    if holds(&expected) {
+                        held = jobs::sql::hold_unrepeatable(jobs)?;
+                        jobs::sql::skip_unrepeatable_runs(jobs, chrono::Utc::now())?;
+                    }
                     // Errors of the last rows must show before the authority is stored.
                     self.each(|database| database.query("SELECT 1", &[]).map(drop))?;
                     if let Some(Value::Blob(sealed)) = authority {

@@ -6,7 +6,7 @@ use wardkeep_node::{Node, Ward, shutdown_signal};
 #[tokio::main]
 async fn main() -> Result<(), wardkeep_proto::Error> {
     let supervisor = std::env::var("SUPERVISOR").unwrap_or_default();
-    let node = Node::builder("phoenix").supervisor(supervisor).check_flag("--check");
+    let node = Node::builder("phoenix").supervisor(supervisor).restartable().check_flag("--check");
     let node = node.ward(Ward::task("idle", |context| async move {
         context.cancelled().await;
         Ok(())

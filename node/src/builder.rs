@@ -309,7 +309,8 @@ impl NodeBuilder {
     /// restarts, or when the node has leaked too many threads. See [`Escalate`](wardkeep_steward::Escalate).
     ///
     /// Use it for programs that are a node and little else, because the process loses everything it has in
-    /// memory. Without it, such a group is quarantined at once, and only an operator can restart the node.
+    /// memory. Without it, such a group is quarantined at once. `wardkeep node restart` needs this or
+    /// [`before_restart`](Self::before_restart).
     pub fn restartable(mut self) -> Self {
         self.restartable = true;
         self

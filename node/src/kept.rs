@@ -132,7 +132,12 @@ impl Kept {
 
     /// The supervisor has said this.
     pub(crate) fn keep_limits(&mut self, limits: &v1::CallLimits) {
-        let limits = v1::CallLimits { queues: Vec::new(), placements: Vec::new(), ..limits.clone() };
+        let limits = v1::CallLimits {
+            queues: Vec::new(),
+            placements: Vec::new(),
+            scheduled_wards: Vec::new(),
+            ..limits.clone()
+        };
         let now = if limits == v1::CallLimits::default() {
             // The same as no file, so most nodes write none.
             v1::KeptLimits::default()

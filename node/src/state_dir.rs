@@ -63,8 +63,13 @@ impl StateDir {
         self.writer.is_writing()
     }
 
+    pub(crate) fn retry_failed_writes(&self) {
+        self.writer.retry_after(Duration::from_secs(5));
+    }
+
     /// Blocks until all changes are on disk, because the node ends.
     pub(crate) fn flush(&self) {
+        self.writer.retry_after(Duration::ZERO);
         if !self.writer.wait(FLUSH_TIMEOUT) {
             tracing::warn!(
                 "the disk does not answer, so the node may forget the last change to its releases"
@@ -117,7 +122,7 @@ impl StateFile {
             Some(path) => format!("cannot write {self}: {}", self.writer.failure(path)?),
             None => "it has no home folder".to_owned(),
         };
-        Some(format!("{why}; set XDG_STATE_HOME to a folder that it can write"))
+        Some(format!("{why}; make room, or set XDG_STATE_HOME to a folder that it can write"))
     }
 
     pub(crate) fn remove(&self) {

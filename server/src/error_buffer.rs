@@ -83,9 +83,11 @@ impl ErrorBuffer {
             return tracing::debug!(error.id = error.id(), "reflection has no answer: {error}");
         }
         error.log();
+        let mut record = error.as_proto().clone();
+        crate::secrets::hide_in_error(&mut record);
         match &mut self.0.lock().destination {
-            Destination::Queue(unsent) => unsent.add(error.as_proto(), Instant::now()),
-            Destination::Recorder(recorder) => recorder.write(error.as_proto()),
+            Destination::Queue(unsent) => unsent.add(&record, Instant::now()),
+            Destination::Recorder(recorder) => recorder.write(&record),
             Destination::Nowhere => {}
         }
     }

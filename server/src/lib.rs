@@ -67,6 +67,7 @@ pub mod rapid_reset;
 pub mod redact;
 #[cfg(feature = "reflection")]
 mod reflection;
+pub mod secrets;
 pub mod services;
 mod streams;
 #[doc(hidden)]

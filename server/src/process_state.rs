@@ -67,9 +67,9 @@ pub fn restore_file_limit() {
 }
 
 /// Makes the program lead a session and a process group of its own, without a terminal. No signal is ignored or blocked,
-/// only its three standard streams are open, and its umask is 022 unless systemd has chosen ours.
+/// only its three standard streams are open, and its umask is ours, but at least 022 unless systemd has chosen it.
 pub fn start_clean(command: &mut Command) {
-    let resets_umask = std::env::var_os("INVOCATION_ID").is_none();
+    let tightens_umask = std::env::var_os("INVOCATION_ID").is_none();
     let last_signal = libc::c_long::from(libc::SIGRTMAX());
     let clean = move || {
         setsid()?;
@@ -83,8 +83,9 @@ pub fn start_clean(command: &mut Command) {
             };
         }
         SigSet::empty().thread_set_mask()?;
-        if resets_umask {
-            umask(Mode::S_IWGRP | Mode::S_IWOTH);
+        if tightens_umask {
+            let at_least = Mode::S_IWGRP | Mode::S_IWOTH;
+            umask(umask(at_least) | at_least);
         }
         close_files_at_exec();
         restore_file_limit();

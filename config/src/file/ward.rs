@@ -202,6 +202,8 @@ pub(crate) struct ServeEntry {
     pub(crate) address: Option<String>,
     /// It listens on a free port, which is in `PORT`, and not on a Unix socket.
     pub(crate) port: bool,
+    /// Other machines may reach the port of each copy, if the program listens on all addresses.
+    pub(crate) open_port: bool,
     /// Whether the old process ends before the new one starts, while calls wait. Its deploys then have no trial. Default:
     /// true for one copy.
     pub(crate) stop_first: Option<bool>,

@@ -32,6 +32,8 @@ pub struct Started {
     pub releases: PathBuf,
     pub node: String,
     pub stored_as: String,
+    /// What has gone wrong while its wards stopped, one line for each.
+    pub stop_failures: Vec<String>,
 }
 
 impl Started {

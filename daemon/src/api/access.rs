@@ -2,7 +2,7 @@
 //!
 //! * With TLS, [one table](wardkeep_server::access) says what each role may call. Root and the supervisor's own user on its
 //!   machine need no certificate.
-//! * Without TLS, these two may do everything, and other users of the machine may only look.
+//! * Without TLS, these two may do everything, and other users of the machine may only find services.
 //! * With `--insecure`, the supervisor does not know who connects, and accepts changes from everyone who reaches it.
 
 use std::{convert::Infallible, sync::Arc};
@@ -103,9 +103,11 @@ fn may_change(request: &Request<Body>, is_open: bool) -> bool {
 fn refusal(request: &Request<Body>, methods: &Methods) -> Option<Error> {
     let path = request.uri().path();
     let peer = request.extensions().get::<Peer>().copied();
-    // Health checks and reflection change nothing.
-    let looks = path.starts_with("/grpc.") || methods.get(path).is_some_and(|method| method.no_side_effects);
-    if looks || peer.is_some_and(Peer::is_own) {
+    // These show no output, error or job.
+    let is_public = path.starts_with("/grpc.") || path.starts_with("/wardkeep.v1.Directory/");
+    // The web UI calls from within this process, and has checked its visitor.
+    let is_page = peer.is_none() && methods.get(path).is_some_and(|method| method.no_side_effects);
+    if is_public || is_page || peer.is_some_and(Peer::is_own) {
         return None;
     }
     let who = match peer {

@@ -6,12 +6,12 @@ use wardkeep_proto::{
     requests::{query, totals},
     v1,
 };
-use wardkeep_server::deploys::{
-    differences::{CHANGES as KINDS_OF_CHANGES, MAX_EXAMPLE_BYTES},
-    releases::{MAX_NODES, MAX_RELEASES},
-    schema::MAX_CHANGES,
-};
 use wardkeep_server::{
+    deploys::{
+        differences::{CHANGES as KINDS_OF_CHANGES, MAX_EXAMPLE_BYTES},
+        releases::{MAX_NODES, MAX_RELEASES},
+        schema::MAX_CHANGES,
+    },
     latency::BUCKETS,
     wire::{MOST_DEPENDENCIES, MOST_METHODS},
 };
@@ -40,7 +40,7 @@ const ERRORS: usize = 256;
 const LINES: usize = 1_000;
 
 /// Maximum length of a line of output, in bytes.
-const LINE: usize = 4_096;
+const LINE: usize = 3 * (48 << 10);
 
 /// Maximum number of differences between a configuration file and its running process.
 const CHANGES: usize = 4_096;

@@ -7,7 +7,7 @@
 
 use std::{
     fs, io,
-    os::unix::fs::MetadataExt as _,
+    os::unix::fs::{MetadataExt as _, PermissionsExt as _},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -97,6 +97,7 @@ impl Sqlite {
 
     fn open_for_writing(path: &Path, schema: &'static Schema) -> Result<Self, StoreError> {
         let db = Connection::open(path)?;
+        make_private(path);
         db.busy_timeout(BUSY_TIMEOUT)?;
         let fresh = check_identity(&db, schema)?;
         if fresh {
@@ -325,6 +326,15 @@ fn damaged(what: &str) -> StoreError {
 
 pub(crate) fn pragma(db: &Connection, name: &str) -> Result<i64, StoreError> {
     Ok(db.pragma_query_value(None, name, |row| row.get(0))?)
+}
+
+/// SQLite gives new files beside a database the mode of that. On some volumes a mode cannot be set, and the folder has to do.
+fn make_private(database: &Path) {
+    for ending in ["", "-wal", "-shm"] {
+        let mut path = database.as_os_str().to_owned();
+        path.push(ending);
+        _ = std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o600));
+    }
 }
 
 fn bound(params: Params<'_>) -> impl rusqlite::Params {

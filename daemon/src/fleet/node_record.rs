@@ -510,7 +510,9 @@ impl NodeRecord {
         if let Some(exit) = &change.exit {
             ward.failed = !matches!(exit.kind(), v1::ExitKind::Done | v1::ExitKind::Stopped);
         }
-        if let Some(error) = change.exit.as_ref().and_then(|exit| exit.error.as_ref()) {
+        let of_copy =
+            change.copy_exit.as_ref().filter(|it| it.is_unclean_stop).and_then(|it| it.error.as_ref());
+        if let Some(error) = change.exit.as_ref().and_then(|exit| exit.error.as_ref()).or(of_copy) {
             ward.last_error_id.clone_from(&error.id);
             let brief = v1::Error { id: error.id.clone(), what: error.what.clone(), ..Default::default() };
             ward.last_exit_error = Some(Box::new(brief));

@@ -272,7 +272,7 @@ impl Fleet {
         let before = std::mem::replace(&mut self.settings.config, now.clone());
         self.fatal_requests.deaths = now.block_after_deaths;
         self.settings.applied.send_replace(now.clone());
-        if self.fatal_requests.set_limits(v1::CallLimits { schedules: Vec::new(), ..now.limits }) {
+        if self.fatal_requests.set_limits(crate::node_limits::for_nodes(now.limits)) {
             self.send_rules();
         }
         self.groups_changed(&before.groups, &now.groups, None);

@@ -355,7 +355,7 @@ impl Fleet {
 
     /// Records the end of one process of a program that serves.
     fn copy_ended(&mut self, id: &WardId, change: &v1::WardChange) {
-        let Some(v1::CopyExit { copy, text, error, requests }) = change.copy_exit.clone() else { return };
+        let Some(v1::CopyExit { copy, text, error, requests, .. }) = change.copy_exit.clone() else { return };
         let (node, ward, incarnation) = (id.node.to_string(), id.ward.to_string(), change.incarnation);
         let event = v1::Event { node, ward, incarnation, ..Default::default() };
         // Otherwise the incarnation ends with it, which has an event of its own.

@@ -104,6 +104,10 @@ impl ControlLoop {
             }
             Some(Kind::ApplyConfig(apply)) => self.begin_apply(id, apply),
             Some(Kind::RestartNode(_)) if self.setup.is_part_of_up => Err(NodeError::PartOfUp.into()),
+            Some(Kind::RestartNode(_)) if !self.setup.restartable && !self.setup.before_restart.is_set() => {
+                let why = "that would skip the program's own shutdown; send it SIGTERM, or build its node with `before_restart` or `restartable`";
+                Err(NodeError::RestartTooEarly(why.to_owned()).into())
+            }
             Some(Kind::RestartNode(restart)) => {
                 self.begin_restart_check(id, restart);
                 return None;

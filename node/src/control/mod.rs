@@ -32,12 +32,6 @@ pub(crate) mod symbolizer;
 pub(crate) mod tracebacks;
 mod upgrade;
 
-pub use self::state::*;
-pub(crate) use self::{
-    active_time::*, leadership::*, maintenance::*, members::*, output::*, runtime::*, session::*,
-    symbolizer::*, tracebacks::*,
-};
-
 use std::{collections::VecDeque, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use futures_util::future::join;
@@ -54,6 +48,11 @@ use wardkeep_proto::{
 use wardkeep_server::{systemd::Systemd, upgrade::is_leaving, wire};
 use wardkeep_steward::{Event, WardId};
 
+pub use self::state::*;
+pub(crate) use self::{
+    active_time::*, leadership::*, maintenance::*, members::*, output::*, runtime::*, session::*,
+    symbolizer::*, tracebacks::*,
+};
 use crate::{reexec::Handover, restart_hook::HookEnd, ward::Ward};
 
 /// Interval at which heartbeats are collected and deadlines are checked.
@@ -101,6 +100,7 @@ pub(crate) async fn run(setup: Box<Setup>) -> Result<(), Error> {
         died: None,
         deploys: deploy::Deploys::new(),
         release_commands: deploy::ReleaseCommands::new(),
+        scheduled_wards: Vec::new(),
     };
     let ended = control.run(events).await;
     // If all threads of the runtime of the wards are blocked, the server may never end.
@@ -184,6 +184,9 @@ impl ControlLoop {
         let grace =
             restart.map(|it| wire::to_duration(it.drain_timeout).unwrap_or_else(|| self.time_to_stop()));
         self.setup.systemd.iter().filter(|_| grace.is_none()).for_each(Systemd::stopping);
+        if grace.is_none() {
+            self.finish_accepted_work().await;
+        }
         let mut cut_off = self.leave(grace).await;
         self.setup.host.state.flush();
         let Some(grace) = grace else { return Ok(()) };
@@ -280,6 +283,7 @@ impl ControlLoop {
         let limits = rules.limits.clone().unwrap_or_default();
         self.setup.host.home.obey(rules);
         self.setup.host.kept.keep_limits(&limits);
+        self.scheduled_wards = limits.scheduled_wards;
     }
 
     /// Puts the supervisor in charge, unless the node has seen a higher epoch.
@@ -337,6 +341,7 @@ impl ControlLoop {
     /// over from a supervisor that has been lost for too long.
     fn sweep(&mut self) {
         let now = self.now();
+        self.setup.host.state.retry_failed_writes();
         wardkeep_proto::error::tell_kept_back(Instant::now());
         let active_time = self.setup.runtime.sweep(now);
         self.setup.host.sweep(active_time);

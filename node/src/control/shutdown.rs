@@ -6,15 +6,57 @@ use tokio::time::{Instant, sleep_until, timeout};
 use wardkeep_proto::v1::{self, node_message::Kind as Up, steward_message::Kind as Down};
 use wardkeep_server::{systemd::Systemd, wire::EXTRA_STOP_TIME};
 
-use crate::control::{
-    ControlLoop, GOODBYE_TIMEOUT, OWN_TASKS_TIMEOUT, SERVER_STOP_TIMEOUT, SessionEvent, session, sweep_timer,
+use crate::{
+    control::{
+        ControlLoop, GOODBYE_TIMEOUT, OWN_TASKS_TIMEOUT, SERVER_STOP_TIMEOUT, SessionEvent, session,
+        sweep_timer,
+    },
+    restart_hook::HookEnd,
 };
-use crate::restart_hook::HookEnd;
 
 /// How long a leaving node waits for the supervisor to take its last errors. That needs a new connection.
 const LAST_ERRORS_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// A running job or scheduled command may go on for so long, or for its ward's grace if that is longer.
+const LONGEST_WORK: Duration = Duration::from_mins(10);
+
+/// The supervisor stores the end of such work within half a second. It takes work that is open at the goodbye for lost.
+const TIME_TO_STORE: Duration = Duration::from_secs(2);
+
 impl ControlLoop {
+    /// Takes no new work, and waits for the jobs and the scheduled commands that run. Most of them have no handler for the stop signal.
+    pub(crate) async fn finish_accepted_work(&mut self) {
+        let Some(what) = self.accepted_work() else { return };
+        tracing::info!(node = %self.name(), "not stopping yet: {what} is running");
+        self.drain(true);
+
+        let limit =
+            Instant::now() + LONGEST_WORK.max(self.setup.host.longest_grace().min(Duration::from_hours(24)));
+        let mut busy_at = Instant::now();
+        let mut sweep = sweep_timer();
+        while busy_at.elapsed() < TIME_TO_STORE && Instant::now() < limit {
+            tokio::select! {
+                noticed = self.setup.host.noticed() => self.setup.host.settle(noticed),
+                _ = sweep.tick() => self.sweep(),
+                Some(event) = self.session_events.recv() => self.on_event(event),
+            }
+            self.settle();
+            self.extend_stop_timeout(Duration::ZERO);
+            if self.accepted_work().is_some() {
+                busy_at = Instant::now();
+            }
+        }
+    }
+
+    fn accepted_work(&self) -> Option<&'static str> {
+        let host = &self.setup.host;
+        if host.home.jobs.get().is_some_and(|jobs| !jobs.is_empty()) {
+            return Some("a job");
+        }
+        let is_running = |ward: &String| host.slot(ward).and_then(|slot| host.running(slot)).is_some();
+        self.scheduled_wards.iter().any(is_running).then_some("a scheduled command")
+    }
+
     /// How long all wards together may take to stop, unless an operator says otherwise.
     pub(crate) fn time_to_stop(&self) -> Duration {
         self.setup.host.longest_grace().saturating_add(EXTRA_STOP_TIME)

@@ -213,6 +213,8 @@ pub(crate) struct ControlLoop {
     pub(crate) died: Option<v1::DeadProcess>,
     pub(crate) deploys: Deploys,
     pub(crate) release_commands: super::deploy::ReleaseCommands,
+    /// The wards that schedules of the supervisor start.
+    pub(crate) scheduled_wards: Vec<String>,
 }
 
 /// A configuration file that was read because of a command.

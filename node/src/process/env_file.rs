@@ -8,7 +8,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use wardkeep_server::variables::{MAX_BYTES, substitute_noting_unset};
+use wardkeep_server::{
+    secrets,
+    variables::{MAX_BYTES, substitute_noting_unset},
+};
 
 /// Largest file. Linux usually gives a program 2 MiB for its arguments and variables.
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -65,6 +68,7 @@ impl Variables {
         } else {
             self.literal.remove(name);
         }
+        secrets::add(name, &value.text);
         self.values.insert(name.to_owned(), value.text);
         Ok(())
     }
@@ -205,6 +209,11 @@ fn statement<'a>(
         return Ok((None, rest));
     };
     let (mut value, rest) = value(rest, outer, variables).map_err(|what| format!("{name}: {what}"))?;
+    let written = &text[..text.len() - rest.len()];
+    if written.contains("$$") && !value.text.contains("$$") && value.text.contains('$') {
+        let what = "`$$` is read as one `$`, as in Compose and unlike in foreman; put the value in single quotes to say what it is";
+        value.warning.get_or_insert_with(|| what.to_owned());
+    }
     let warning = value.warning.take().map(|what| format!("{name}: {what}"));
     variables.set(name, value)?;
     Ok((warning, rest))

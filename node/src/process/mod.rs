@@ -18,6 +18,7 @@
 //!   code in this process.
 
 pub(crate) mod child;
+pub(crate) mod confine;
 pub mod containers;
 pub(crate) mod crash_report;
 pub(crate) mod env_file;

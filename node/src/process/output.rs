@@ -16,7 +16,7 @@ use tokio::{
     net::unix::pipe::Receiver,
     time::{Instant, sleep_until, timeout_at},
 };
-use wardkeep_proto::{cut, sync::Mutex, text::clean, timestamp, v1};
+use wardkeep_proto::{sync::Mutex, text::clean, timestamp, v1};
 use wardkeep_server::upgrade;
 
 use crate::{
@@ -24,8 +24,8 @@ use crate::{
     process::{Tail, child::Child},
 };
 
-/// Longest line, in bytes. Longer ones are cut.
-const MAX_LINE_LEN: usize = 4_096;
+/// Longest line, in bytes, as in journald. A longer one goes on in the next.
+pub(super) const MAX_LINE_LEN: usize = 48 << 10;
 
 /// Bytes that are read at once. Other tasks have to wait while these are processed.
 const CHUNK: usize = 8 * 1_024;
@@ -106,7 +106,6 @@ pub(crate) async fn read(
         source,
         tail,
         line: Vec::new(),
-        too_long: false,
         partial_due: None,
         partial_shown: false,
         pace: Pace::new(),
@@ -142,8 +141,6 @@ struct Lines<'a> {
     tail: &'a Tail,
     /// The line that is being read.
     line: Vec<u8>,
-    /// The line is longer than [`MAX_LINE_LEN`]. The rest is dropped.
-    too_long: bool,
     /// When the unfinished line counts as a line.
     partial_due: Option<Instant>,
     /// The beginning of this line was already kept as a line of its own.
@@ -204,9 +201,12 @@ impl Lines<'_> {
         self.pace.bytes += bytes.len();
         for part in bytes.split_inclusive(|byte| *byte == b'\n') {
             let (text, ends) = part.strip_suffix(b"\n").map_or((part, false), |text| (text, true));
-            let room = MAX_LINE_LEN.saturating_sub(self.line.len());
-            self.too_long |= text.len() > room;
-            self.line.extend_from_slice(&text[..text.len().min(room)]);
+            self.line.extend_from_slice(text);
+            while self.line.len() > MAX_LINE_LEN {
+                let rest = self.line.split_off(whole_characters(&self.line[..MAX_LINE_LEN]).len());
+                self.keep_line(true);
+                self.line = rest;
+            }
             let blank = matches!(self.line[..], [] | [b'\r']);
             // The whole line may already have been kept as an unfinished one. Then only its line end is left.
             if ends && std::mem::take(&mut self.partial_shown) && blank {
@@ -219,11 +219,13 @@ impl Lines<'_> {
     }
 
     fn end_line(&mut self) {
-        let bytes = if self.too_long { whole_characters(&self.line) } else { &self.line };
-        let bytes = bytes.strip_suffix(b"\r").unwrap_or(bytes);
+        self.keep_line(false);
+    }
+
+    /// `cut`: the next line has the rest.
+    fn keep_line(&mut self, cut: bool) {
+        let bytes = self.line.strip_suffix(b"\r").unwrap_or(&self.line);
         let mut text = String::from_utf8_lossy(bytes).into_owned();
-        // Cut again: the replacement for invalid UTF-8 is longer than the bytes it replaces.
-        let cut = cut(&mut text, MAX_LINE_LEN) || self.too_long;
         self.pace.lines += 1;
         if self.pace.suppressed() == 0 {
             let Self { source, stream, .. } = self;
@@ -241,7 +243,6 @@ impl Lines<'_> {
             cut,
         });
         self.line.clear();
-        self.too_long = false;
     }
 
     /// Lets other tasks run. If the limits of the interval are reached, waits for the next interval.

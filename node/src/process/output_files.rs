@@ -22,8 +22,8 @@ const FILES: u64 = 4;
 /// With less, the longest line might not fit into a file.
 pub(crate) const MIN_DISK_BYTES: u64 = 64 << 10;
 
-/// A search ends with a scan of about this many bytes. Several of the longest lines fit into it.
-const SCAN_BYTES: u64 = 16 << 10;
+/// A search ends with a scan of about this many bytes. The longest line fits into it, even if each byte was replaced.
+const SCAN_BYTES: u64 = 4 * super::output::MAX_LINE_LEN as u64;
 
 /// Checks that the folder can be written or created. It creates nothing: `--check` may run as another user than the node.
 pub(crate) fn check(dir: &Path) -> Result<(), String> {

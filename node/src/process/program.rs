@@ -64,6 +64,7 @@ pub struct Program {
     pub(crate) max_wait: Option<Duration>,
     /// `None`: if it has one copy.
     pub(crate) stop_first: Option<bool>,
+    pub(crate) has_open_port: bool,
     pub(crate) describe: Option<std::sync::Arc<dyn Describe>>,
     pub(crate) protocol: Protocol,
     pub(crate) engine: Option<std::sync::Arc<dyn Engine>>,
@@ -137,6 +138,7 @@ impl Program {
             workers: None,
             max_wait: None,
             stop_first: None,
+            has_open_port: false,
             describe: None,
             protocol: Protocol::Grpc,
             engine: None,
@@ -324,6 +326,12 @@ impl Program {
         status.success() || status.code().is_some_and(is_good) || status.signal().is_some_and(is_fine)
     }
 
+    /// The same after its stop signal. A program without a handler dies of that, and a shell or a JVM then exits with 128 more.
+    pub(crate) fn stopped_well(&self, status: ExitStatus) -> bool {
+        let signal = self.stop_signal as i32;
+        self.ended_well(status) || status.signal() == Some(signal) || status.code() == Some(128 + signal)
+    }
+
     /// Sends the stop signal only to the program, which then has to stop its own children. By default, all
     /// processes of its group get the signal. In both cases, the rest of the group is killed when the program
     /// has ended or the grace period is over.
@@ -467,6 +475,13 @@ impl Program {
     #[must_use]
     pub fn start_first(mut self) -> Self {
         self.stop_first = Some(false);
+        self
+    }
+
+    /// Lets other machines reach the port of each copy, if the program listens on all addresses. They then pass by the node.
+    #[must_use]
+    pub fn open_port(mut self) -> Self {
+        self.has_open_port = true;
         self
     }
 

@@ -361,6 +361,11 @@ impl Releases {
         }
     }
 
+    /// Set if a restart of the node would bring back an earlier release, because its file could not be replaced.
+    pub(crate) fn why_outdated_on_disk(&self) -> Option<String> {
+        self.file.failure().filter(|_| self.file.exists())
+    }
+
     pub(crate) fn kept_message(&self, copies: &[Started]) -> Option<v1::KeptRelease> {
         let Some(good) = self.own.good.get() else {
             // Supervisors then say when an operator asks for the files.

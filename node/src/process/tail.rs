@@ -8,13 +8,15 @@ use std::{
 use chrono::{DateTime, Utc};
 use wardkeep_proto::{cut, date, sync::Mutex, v1};
 
-use crate::handover::OutputState;
-use crate::process::{
-    LastWords,
-    crash_report::is_detail,
-    last_words::{MAX_LINE_LEN, MAX_SEARCHED_LINES},
-    output::Source,
-    output_files::{self, OutputFiles},
+use crate::{
+    handover::OutputState,
+    process::{
+        LastWords,
+        crash_report::is_detail,
+        last_words::{MAX_LINE_LEN, MAX_SEARCHED_LINES},
+        output::Source,
+        output_files::{self, OutputFiles},
+    },
 };
 
 /// Most bytes that wait for the disk. Further lines are not written, so that a slow disk holds up no program.
@@ -55,6 +57,11 @@ struct Kept {
     /// Sequence number of the last line from before the node started.
     inherited: u64,
     unwritten: Vec<u8>,
+}
+
+/// For what is told to others than the readers of `ward logs`.
+fn without_secrets(line: &v1::OutputLine) -> v1::OutputLine {
+    v1::OutputLine { text: wardkeep_server::secrets::hidden(line.text.clone()), ..*line }
 }
 
 /// The memory that a line needs.
@@ -217,7 +224,8 @@ impl Tail {
             let its = lines.filter(|line| {
                 (line.incarnation, line.copy) == (source.incarnation, source.copy) && line.stream() == stream
             });
-            LastWords::new(its.map(|line| (&*line.text, date(line.at).unwrap_or_default())))
+            let hidden = Vec::from_iter(its.map(without_secrets));
+            LastWords::new(hidden.iter().map(|line| (&*line.text, date(line.at).unwrap_or_default())))
         };
         let errors = of(v1::OutputStream::Stderr);
         if errors == LastWords::default() { of(v1::OutputStream::Stdout) } else { errors }
@@ -226,7 +234,11 @@ impl Tail {
     /// The lines that a copy has printed since then.
     pub(crate) fn printed(&self, copy: u64, since: DateTime<Utc>) -> Vec<v1::OutputLine> {
         let kept = self.kept.lock();
-        kept.lines.iter().filter(|line| line.copy == copy && date(line.at) >= Some(since)).cloned().collect()
+        kept.lines
+            .iter()
+            .filter(|line| line.copy == copy && date(line.at) >= Some(since))
+            .map(without_secrets)
+            .collect()
     }
 
     /// Returns the lines in memory that were asked for.

@@ -31,6 +31,11 @@ fn number(text: &str) -> Option<u32> {
     text.parse().ok().filter(|id| *id != u32::MAX)
 }
 
+/// Whether another user gets this variable of the node, as under sudo. The rest may be root's secrets.
+fn is_inherited(name: &str) -> bool {
+    ["PATH", "LANG", "LANGUAGE", "TZ"].contains(&name) || name.starts_with("LC_")
+}
+
 impl User {
     /// Looks up `USER` or `USER:GROUP`, and checks that this process may switch to it.
     pub(crate) fn named(text: &str) -> Result<Self, String> {
@@ -91,11 +96,14 @@ impl User {
 
     /// Makes the command run as this user, with the variables of a login.
     pub(crate) fn apply(&self, command: &mut Command) {
-        command.envs(self.variables());
         if !self.is_ours() {
+            command
+                .env_clear()
+                .envs(std::env::vars_os().filter(|(name, _)| is_inherited(&name.to_string_lossy())));
             let groups = self.groups.iter().copied().map(Gid::from_raw).collect();
             switch_user(command.as_std_mut(), Uid::from_raw(self.uid), Gid::from_raw(self.gid), groups);
         }
+        command.envs(self.variables());
     }
 }
 

@@ -177,7 +177,7 @@ impl Window {
             self.failure = Some(v1::Error {
                 id: error.id.clone(),
                 occurred_at: error.occurred_at,
-                what: prefix(&error.what, MAX_TEXT).to_owned(),
+                what: prefix(&wardkeep_server::secrets::hidden(error.what.clone()), MAX_TEXT).to_owned(),
                 group_hash: error.group_hash.clone(),
                 code: error.code,
                 ..Default::default()

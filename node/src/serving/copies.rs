@@ -92,6 +92,8 @@ pub(super) struct Worker {
 
 #[derive(Default)]
 pub(super) struct State {
+    /// Why other machines can reach it.
+    pub(super) open_port: Option<String>,
     /// Its process has ended.
     pub(super) has_exited: bool,
     /// Set once it has been ready.

@@ -26,6 +26,7 @@ use tokio::{
     time::Instant,
 };
 use wardkeep_proto::v1::{self, ExitKind};
+use wardkeep_server::secrets;
 use wardkeep_steward::Restart;
 
 use self::{
@@ -579,8 +580,8 @@ impl Pool {
         };
         let member = self.members.remove(index);
         self.publish_ready();
-        if let Some(killed) = ended.unclean_stop.take() {
-            self.report_kill(&member.worker, killed);
+        if let Some(error) = ended.unclean_stop.take() {
+            self.report_unclean_stop(&member.worker, error);
         }
         let mut exit = v1::CopyExit { copy: number, ..Default::default() };
         if has_recycled_itself {
@@ -615,14 +616,22 @@ impl Pool {
         }
     }
 
-    /// A copy has outlasted its grace. If the incarnation ends with it, that end says so.
-    fn report_kill(&mut self, worker: &Worker, killed: wardkeep_proto::Error) {
+    /// A copy has outlasted its grace, or has failed in it. If the incarnation ends with it, that end says so.
+    fn report_unclean_stop(&mut self, worker: &Worker, error: wardkeep_proto::Error) {
         if let Some(end) = &mut self.end {
-            end.unclean_stop = Some(killed);
+            end.unclean_stop = Some(error);
             return;
         }
-        let text = format!("{worker}: {}", killed.what());
-        self.report_event(v1::CopyExit { copy: worker.number, text, ..Default::default() });
+        let of = &self.run.incarnation;
+        let error = error.at(&of.home.node, &of.ward, of.number);
+        of.home.error_buffer.write(&error);
+        self.report_event(v1::CopyExit {
+            copy: worker.number,
+            text: format!("{worker}: {}", error.what()),
+            error: Some(error.into_proto()),
+            is_unclean_stop: true,
+            ..Default::default()
+        });
     }
 
     /// Tells operators about something that does not count as the replacement of a copy.
@@ -682,6 +691,11 @@ impl Pool {
         matches!(self.last_failures, [Some(last), Some(before)] if last - before < SHOWN_FOR && last.elapsed() < SHOWN_FOR)
     }
 
+    /// Why other machines can reach a copy.
+    fn open_port(&self) -> Option<String> {
+        self.ready().find_map(|member| member.worker.state().open_port.clone())
+    }
+
     /// See [`v1::Copies::other_processes`].
     fn other_processes(&self) -> Vec<v1::CopyProcess> {
         let of_member = |member: &Member| match member.stage {
@@ -715,8 +729,12 @@ impl Pool {
         let copies = v1::Copies {
             wanted: facts.wanted as u32,
             ready: ready as u32,
-            problem: problem.filter(|_| self.is_up()).unwrap_or_default(),
-            notice: notice.filter(|_| self.is_up()).unwrap_or_default(),
+            problem: problem
+                .or_else(|| self.open_port())
+                .filter(|_| self.is_up())
+                .map(secrets::hidden)
+                .unwrap_or_default(),
+            notice: notice.filter(|_| self.is_up()).map(secrets::hidden).unwrap_or_default(),
             cannot_start: is_hopeless && self.is_up(),
             to_replace,
             release: None,

@@ -30,8 +30,8 @@ use crate::{
     handover::{CopyState, millis_ago},
     outgoing::CopyCalls,
     process::{
-        Group, Kept, LastWords, Listen, Program, Release, Socket, StartError, Started, child::Child, inspect,
-        oom_score, output,
+        Group, Kept, LastWords, Listen, Program, Release, Socket, StartError, Started, child::Child, confine,
+        inspect, oom_score, output,
     },
     ward::{
         Ended,
@@ -216,7 +216,7 @@ impl Process {
                 }
                 () = &mut output => {}
                 (grace, failure) = &mut has_to_end => {
-                    let stopped = running.stop(grace, &mut watch::channel(None).1, output).await;
+                    let stopped = running.stop(grace, &mut watch::channel(None).1, output, || tail.last_words(self.checks.source())).await;
                     break match failure {
                         Some(failure) => Ended { leftover: stopped.leftover, ..failure },
                         None => stopped,
@@ -243,7 +243,22 @@ impl Process {
             what = self.checks.exceeds_limit() => format!("was stopped {what}"),
             what = self.checks.is_frozen() => what,
             never = self.checks.repeat() => match never {},
+            never = self.confine_port() => never,
             never = size::follow(&self.checks.worker, self.group, &self.checks.run.incarnation.home.machine) => match never {},
+        }
+    }
+
+    /// A fixed address is the owner's own choice.
+    async fn confine_port(&self) -> ! {
+        let Checks { run, worker, .. } = &self.checks;
+        let is_ours = !run.program.has_open_port && !matches!(run.serve.listen, Listen::Fixed(_));
+        match &worker.upstream.address {
+            Address::Tcp(address) if is_ours => {
+                let is_ready = || worker.state().offer.is_some();
+                let note = |problem| worker.state().open_port = problem;
+                confine::keep_on_loopback(address.load().port(), self.group, is_ready, note).await
+            }
+            _ => std::future::pending().await,
         }
     }
 

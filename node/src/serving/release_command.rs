@@ -78,7 +78,7 @@ impl ReleaseCommand {
                 status = running.child.wait() => break status,
                 () = &mut output => {}
                 () = &mut deadline => {
-                    running.stop(spec.grace, &mut watch::channel(None).1, output).await;
+                    running.stop(spec.grace, &mut watch::channel(None).1, output, || tail.last_words(source)).await;
                     return Err(self.too_late());
                 }
             }

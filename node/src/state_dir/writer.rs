@@ -12,6 +12,7 @@ use std::{
     time::Duration,
 };
 
+use tokio::time::Instant;
 use wardkeep_proto::sync::Mutex;
 
 /// How long the caller waits for a change. After that, it is finished in the background.
@@ -26,6 +27,9 @@ struct Files {
     unwritten: BTreeMap<PathBuf, Content>,
     /// Why the last write of a file has failed.
     failures: BTreeMap<PathBuf, String>,
+    /// What those files are to contain, and when a write has last failed.
+    to_retry: BTreeMap<PathBuf, Content>,
+    failed_at: Option<Instant>,
 }
 
 #[derive(Default)]
@@ -39,6 +43,7 @@ impl Writer {
     pub(super) fn change(self: &Arc<Self>, path: &Path, content: Content) {
         let mut files = self.files.lock();
         let was_writing = !files.unwritten.is_empty();
+        files.to_retry.remove(path);
         files.unwritten.insert(path.to_owned(), content);
         drop(files);
         if was_writing {
@@ -52,6 +57,19 @@ impl Writer {
         }
         if !self.wait(WRITE_WAIT) {
             tracing::warn!("the disk is slow; deploys and upgrades wait until {} is written", path.display());
+        }
+    }
+
+    /// Tries failed writes again, if the last one is so long ago. Somebody may have made room on the disk.
+    pub(super) fn retry_after(self: &Arc<Self>, pause: Duration) {
+        let mut files = self.files.lock();
+        if files.failed_at.take_if(|at| at.elapsed() >= pause).is_none() {
+            return;
+        }
+        let failed = std::mem::take(&mut files.to_retry);
+        drop(files);
+        for (path, content) in failed {
+            self.change(&path, content);
         }
     }
 
@@ -71,6 +89,10 @@ impl Writer {
             files = self.files.lock();
             if files.unwritten.get(&path) == Some(&content) {
                 files.unwritten.remove(&path);
+                if written.is_err() {
+                    files.to_retry.insert(path.clone(), content);
+                    files.failed_at = Some(Instant::now());
+                }
             }
             match written {
                 Ok(()) => files.failures.remove(&path),

@@ -457,7 +457,8 @@ impl Incarnation {
         headers.insert(SERVED_BY, self.parts().served_by.clone());
     }
 
-    pub(crate) fn set_status(&self, mut status: String) {
+    pub(crate) fn set_status(&self, status: String) {
+        let mut status = wardkeep_server::secrets::hidden(status);
         cut(&mut status, MAX_STATUS_BYTES);
         *self.parts().status.lock() = status;
     }

@@ -215,11 +215,11 @@ pub(crate) async fn run(
                 never = (&mut output).then(|()| std::future::pending()) => never,
             };
             incarnation.stop();
-            running.stop(grace, &mut stop, output).await.after(stall)
+            running.stop(grace, &mut stop, output, || tail.last_words(source)).await.after(stall)
         }
         Outcome::Failed(error) => {
             incarnation.stop();
-            let ended = running.stop(grace, &mut stop, output).await;
+            let ended = running.stop(grace, &mut stop, output, || tail.last_words(source)).await;
             let error = failure.with_output(error.into(), tail.last_words(source));
             Ended { kind: v1::ExitKind::Failed, ..ended }.with_error(error)
         }
@@ -263,6 +263,7 @@ impl Running<'_> {
         grace: Duration,
         stop: &mut StopSignal,
         mut output: impl FusedFuture<Output = ()> + Unpin,
+        last_words: impl FnOnce() -> LastWords,
     ) -> Ended {
         let Self { program, incarnation, .. } = self;
         // A predecessor may have sent it, and many programs quit at once at the second one.
@@ -305,8 +306,14 @@ impl Running<'_> {
             if !output.is_terminated() {
                 let _ = timeout(OUTPUT_TIMEOUT, &mut output).await;
             }
-            let killed = (!ended_well).then(|| NodeError::Killed { program: program.name() }.into());
-            return Ended { unclean_stop: killed, ..Ended::new(v1::ExitKind::Stopped) };
+            let unclean_stop = match self.child.wait().await {
+                _ if !ended_well => Some(NodeError::Killed { program: program.name() }.into()),
+                Ok(status) if !program.stopped_well(status) => {
+                    Some(FailureReport { program, incarnation }.failed_stop(status, last_words()))
+                }
+                _ => None,
+            };
+            return Ended { unclean_stop, ..Ended::new(v1::ExitKind::Stopped) };
         }
         let Self { mut child, group, .. } = self;
         let leftover = async move {
@@ -375,5 +382,11 @@ impl FailureReport<'_> {
         let why = output.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
         let error = NodeError::ProgramEnded { program, status: format!("{status}{why}") };
         Ended::new(v1::ExitKind::Failed).with_error(self.with_output(error.into(), output))
+    }
+
+    fn failed_stop(&self, status: ExitStatus, output: LastWords) -> Error {
+        let why = output.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+        let status = format!("{status} when it was told to stop{why}");
+        self.with_output(NodeError::ProgramEnded { program: self.program.name(), status }.into(), output)
     }
 }

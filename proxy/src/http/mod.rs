@@ -251,7 +251,8 @@ async fn receive(head: &Parts, body: Body, buffers: impl Fn() -> bool) -> Result
     let length = body.size_hint().exact().or_else(|| buffering::length(&head.headers));
     let (most, patience) = SHORT_BODY;
     if let Some(length) = length.filter(|length| *length > most) {
-        let is_buffered = length <= buffering::MAX_BODY_BYTES && buffers();
+        let is_buffered =
+            length <= buffering::MAX_BODY_BYTES && !buffering::may_be_resumed(head) && buffers();
         return Ok(Begun::new(if is_buffered { buffering::receive(body, length).await? } else { body }));
     }
 

@@ -39,7 +39,7 @@ pub(crate) async fn run(session: &Session) -> Result<Exit, Failure> {
         return Err(Failure::usage("this folder has no project; run it where you have run `wardkeep up`"));
     };
     super::one_off::check_may_read(&found, data.as_ref())?;
-    let Some(Data { dir, is_in_use: true }) = data else { return report(session, false) };
+    let Some(Data { dir, is_in_use: true }) = data else { return report(session, false, &[]) };
 
     // Another `down` that has the lock has sent the signal, or is about to.
     let lock = File::open(&dir)
@@ -67,7 +67,7 @@ pub(crate) async fn run(session: &Session) -> Result<Exit, Failure> {
     };
     tokio::select! {
         ended = timeout(limit, ended) => match ended {
-            Ok(()) => report(session, true),
+            Ok(()) => report(session, true, &Started::read(&dir).unwrap_or_default().stop_failures),
             Err(_) => Err(Failure::new(Exit::Timeout, "`up` is still stopping; see `wardkeep status`")),
         },
         never = tell_progress(session) => match never {},
@@ -104,8 +104,9 @@ async fn tell_progress(session: &Session) -> std::convert::Infallible {
     }
 }
 
-fn report(session: &Session, was_up: bool) -> Result<Exit, Failure> {
+fn report(session: &Session, was_up: bool, failures: &[String]) -> Result<Exit, Failure> {
+    failures.iter().for_each(|failure| session.out.note(&one_line(failure)));
     let text = if was_up { "stopped\n" } else { "this project is not up\n" };
-    let document = json!({ "schema": "wardkeep.down/v1", "was_up": was_up });
+    let document = json!({ "schema": "wardkeep.down/v1", "was_up": was_up, "failures": failures });
     session.out.result(&document, [""; 0], text)
 }

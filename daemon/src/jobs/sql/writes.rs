@@ -5,9 +5,14 @@
 
 use std::collections::BTreeMap;
 
+use chrono::{DateTime, Utc};
 use prost::Message as _;
 use rusqlite::types::Type::{Blob, Integer, Text};
-use wardkeep_proto::v1::{self, JobState};
+use wardkeep_config::schedules::Timetable;
+use wardkeep_proto::{
+    date, timestamp,
+    v1::{self, JobState},
+};
 
 use crate::{
     database::{Bulk, Database, Values, body, params},
@@ -256,4 +261,22 @@ fn execute(db: &mut dyn Database, writes: Vec<Write>) -> Result<(), StoreError> 
     }
     db.execute_all(&INSERT, inserts)?;
     db.execute_all(&UPDATE, updates.into_values().collect())
+}
+
+/// Skips the scheduled runs that were due since a backup was made, unless they may be repeated. They may have taken place.
+pub(crate) fn skip_unrepeatable_runs(db: &mut dyn Database, now: DateTime<Utc>) -> Result<(), StoreError> {
+    for mut queue in db.rows::<v1::JobQueue>("SELECT body FROM queue", &[], body)? {
+        for state in &mut queue.schedules {
+            let schedule = state.schedule.as_ref().filter(|it| !it.repeatable);
+            if let Some(timetable) = schedule.and_then(|it| Timetable::of(it).ok())
+                && date(state.next_at).is_some_and(|at| at <= now)
+            {
+                state.next_at = timetable.after(now).map(timestamp);
+                state.planned_at = Some(timestamp(now));
+                state.skipped += 1;
+            }
+        }
+        db.upsert("queue", ("name", "body"), params![queue.name, queue.encode_to_vec()])?;
+    }
+    Ok(())
 }

@@ -305,6 +305,13 @@ impl ControlLoop {
             let (file, plan) = read.map_err(|error| error.to_string())??;
             self.prepare(part, Some(file), plan)?;
         }
+        if !part.order.undo && part.order.stage() != Stage::Back && part.report.reached {
+            let host = &mut self.setup.host;
+            let releases = host.slot(&part.order.ward).and_then(|slot| host.releases(slot));
+            if let Some(why) = releases.and_then(|it| it.why_outdated_on_disk()) {
+                return Err(format!("it would forget the release at its next start: {why}"));
+            }
+        }
         if let Some(why) = part.page_check.failure() {
             part.report.failure = why;
             return Ok(());

@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::{StreamExt as _, stream};
+use futures_util::{StreamExt as _, future::OptionFuture, stream};
 use http_body::{Body as HttpBody, Frame};
 use http_body_util::BodyExt as _;
 use tokio::{runtime::Handle, sync::mpsc, time::sleep};
@@ -94,37 +94,34 @@ fn take_if_slow(source: &mut Source) -> Option<(Body, mpsc::Sender<(Item, bool)>
     Some((body, frames))
 }
 
-/// Reads the body as fast as it comes, until it ends or no more can be kept.
-async fn relay(mut body: Body, frames: mpsc::Sender<(Item, bool)>) {
+/// Reads the body as fast as it comes. When no more can be kept, it reads as fast as the caller does: a server drops a reader that
+/// takes nothing for long. This task ends with the receiver.
+async fn relay(body: Body, frames: mpsc::Sender<(Item, bool)>) {
     let mut spool = Spool::default();
-    let mut next = loop {
+    let mut body = Some(body);
+    // It follows what is in the spool.
+    let mut held: Option<Item> = None;
+    loop {
         tokio::select! {
             biased;
-            Ok(room) = frames.reserve(), if !spool.is_empty() => {
-                if let Some(read) = spool.pop().await {
-                    room.send((read.map(Frame::data).map_err(unreadable), spool.is_empty() && body.is_end_stream()));
+            Ok(room) = frames.reserve(), if !spool.is_empty() || held.is_some() => {
+                let spooled = spool.pop().await.map(|read| read.map(Frame::data).map_err(unreadable));
+                if let Some(item) = spooled.or_else(|| held.take()) {
+                    room.send((item, spool.is_empty() && held.is_none() && body.is_none()));
                 }
             }
-            item = body.frame() => match item.as_ref().and_then(|it| it.as_ref().ok()?.data_ref()) {
-                Some(data) if spool.push(data).await => {}
-                _ => break item,
-            },
+            Some(item) = OptionFuture::from(body.as_mut().map(Body::frame)), if held.is_none() => {
+                let is_data = item.as_ref().is_some_and(|it| it.as_ref().is_ok_and(Frame::is_data));
+                // This frees the worker.
+                body.take_if(|body| !is_data || body.is_end_stream());
+                held = item;
+            }
+            else => return,
         }
-    };
-
-    // This frees the worker.
-    if !next.as_ref().is_some_and(|it| it.as_ref().is_ok_and(Frame::is_data)) {
-        body = Body::empty();
-    }
-    // This task ends with the receiver.
-    while let Some(read) = spool.pop().await {
-        let _ = frames
-            .send((read.map(Frame::data).map_err(unreadable), spool.is_empty() && next.is_none()))
-            .await;
-    }
-    drop(spool);
-    while let Some(item) = next {
-        let _ = frames.send((item, body.is_end_stream())).await;
-        next = body.frame().await;
+        if let Some(data) = held.as_ref().and_then(|it| it.as_ref().ok()?.data_ref())
+            && spool.push(data).await
+        {
+            held = None;
+        }
     }
 }

@@ -14,7 +14,11 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::BoxStream};
-use http::{HeaderMap, header::CONTENT_LENGTH};
+use http::{
+    HeaderMap, Method,
+    header::{CONTENT_LENGTH, CONTENT_RANGE},
+    request::Parts,
+};
 use http_body::{Body, Frame};
 use tonic::Status;
 
@@ -64,6 +68,16 @@ impl Body for Frames {
 
 pub(super) fn length(headers: &HeaderMap) -> Option<u64> {
     headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
+}
+
+/// Whether a program may keep the part of a body that has arrived, so that its caller can go on from there: tus, Google's and the
+/// IETF's resumable uploads, and ranges as in WebDAV and container registries.
+pub(super) fn may_be_resumed(head: &Parts) -> bool {
+    let is_of_upload =
+        |name: &str| ["upload-", "tus-", "x-goog-upload-"].iter().any(|it| name.starts_with(it));
+    head.method == Method::PATCH
+        || head.headers.contains_key(CONTENT_RANGE)
+        || head.headers.keys().any(|name| is_of_upload(name.as_str()))
 }
 
 fn unreadable(error: std::io::Error) -> Status {

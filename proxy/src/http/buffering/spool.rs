@@ -55,19 +55,38 @@ pub(super) struct Spool {
     written: u64,
     read: u64,
     share: Option<SemaphorePermit<'static>>,
+    room: Room,
+}
+
+#[derive(Clone, Copy, Default)]
+enum Room {
+    #[default]
+    Growing,
+    /// The file keeps this size, and new bytes take the place of those that have been read.
+    Ring(u64),
+    /// The same after a write has failed. That may still take place, so no other follows.
+    Broken(u64),
 }
 
 impl Spool {
     /// Returns false, and adds nothing, if a bound is reached or the disk fails.
     pub(super) async fn push(&mut self, bytes: &Bytes) -> bool {
+        let is_stored =
+            matches!(self.room, Room::Growing) && self.append(bytes).await || self.overwrite(bytes).await;
+        if is_stored {
+            self.written += bytes.len() as u64;
+        }
+        is_stored
+    }
+
+    async fn append(&mut self, bytes: &Bytes) -> bool {
         let Ok(share) = DISK.try_acquire_many(u32::try_from(bytes.len()).unwrap_or(u32::MAX)) else {
+            self.room = Room::Ring(self.written);
             return false;
         };
-        let length = bytes.len() as u64;
         let file = self.file.clone();
         let offset = self.written;
         let bytes = bytes.clone();
-
         match on_thread(WRITE_TIMEOUT, move || write(file, &bytes, offset)).await {
             Ok(file) => self.file = Some(file),
             Err(error) => {
@@ -78,15 +97,35 @@ impl Spool {
                         "cannot buffer a slow body, so it holds a worker: {error}; set TMPDIR to a folder with room"
                     );
                 });
+                self.room = Room::Ring(self.written);
                 return false;
             }
         }
-        self.written += length;
+
         match &mut self.share {
             Some(known) => known.merge(share),
             None => self.share = Some(share),
         }
         true
+    }
+
+    async fn overwrite(&mut self, bytes: &Bytes) -> bool {
+        let (Room::Ring(size), Some(file)) = (self.room, self.file.clone()) else { return false };
+        if self.written - self.read + bytes.len() as u64 > size || size == 0 {
+            return false;
+        }
+        let offset = self.written % size;
+        let bytes = bytes.clone();
+        let write = move || {
+            let (at_end, at_start) = bytes.split_at(bytes.len().min((size - offset) as usize));
+            file.write_all_at(at_end, offset)?;
+            file.write_all_at(at_start, 0)
+        };
+        let is_written = on_thread(WRITE_TIMEOUT, write).await.is_ok();
+        if !is_written {
+            self.room = Room::Broken(size);
+        }
+        is_written
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -95,12 +134,18 @@ impl Spool {
 
     /// The oldest bytes. `None` if there are none.
     pub(super) async fn pop(&mut self) -> Option<io::Result<Bytes>> {
-        let length = READ_BYTES.min(self.written - self.read);
-        if length == 0 {
+        if self.is_empty() {
             return None;
         }
+        let (Room::Ring(size) | Room::Broken(size)) = self.room else {
+            return self.read_at(self.read, u64::MAX).await;
+        };
+        self.read_at(self.read % size, size - self.read % size).await
+    }
+
+    async fn read_at(&mut self, offset: u64, most: u64) -> Option<io::Result<Bytes>> {
+        let length = READ_BYTES.min(self.written - self.read).min(most);
         let file = self.file.clone()?;
-        let offset = self.read;
         self.read += length;
 
         let read = move || {

@@ -3,7 +3,10 @@
 use std::{io::ErrorKind, net::SocketAddr, path::Path};
 
 use tokio::net::TcpListener;
-use wardkeep_config::{proxy::PROXY_ADDRESS, up::FILE};
+use wardkeep_config::{
+    proxy::{PROXY_ADDRESS, ProxyFile},
+    up::FILE,
+};
 use wardkeep_server::upgrade::listeners;
 use wardkeep_tls::authority::AuthorityFile;
 
@@ -50,4 +53,17 @@ pub(super) fn with_remedy(error: ServeError, keys: &str) -> ServeError {
         }
         other => other,
     }
+}
+
+/// Fails if an entrance beyond loopback would serve wards that the file does not name. `listen` takes the place of that in the file.
+pub(super) fn check_public(proxy: &ProxyFile, listen: Option<&String>) -> Result<(), String> {
+    let Some(listen) = listen.or(proxy.listen.as_ref()) else { return Ok(()) };
+    let host = listen.trim_start_matches("http://").rsplit_once(':').map_or("", |(host, _)| host);
+    if proxy.unnamed_wards.is_empty() || wardkeep_server::web_port::is_loopback(host) {
+        return Ok(());
+    }
+    Err(format!(
+        "other machines can reach the entrance at {listen}, and it would serve all of {}; name what is public under [proxy], as in services = [\"shop.Front\"]",
+        proxy.unnamed_wards.join(", ")
+    ))
 }

@@ -5,6 +5,7 @@ mod addresses;
 mod docker;
 mod flags;
 mod handover;
+mod jobs_mark;
 mod joining;
 mod node;
 mod print;
@@ -14,6 +15,7 @@ mod stopping;
 mod supervisor;
 
 use std::{
+    cell::OnceCell,
     convert::Infallible,
     path::{Path, PathBuf},
     pin::pin,
@@ -84,6 +86,7 @@ pub fn up(args: UpArgs, global: Global, log_args: &LogArgs) -> LocalBoxFuture<'_
 
         let has_tls = joining::has_tls(&machine, &settings, &tls_dir).map_err(ServeError::Usage)?;
         let channel = proxy::check(&settings.proxy, has_tls).map_err(ServeError::Usage)?;
+        addresses::check_public(&settings.proxy, args.listen.as_ref()).map_err(ServeError::Usage)?;
         if args.check {
             pass_check();
             return Ok(());
@@ -168,6 +171,12 @@ impl Up {
         let threads =
             Threads::start().map_err(|error| ServeError::Usage(format!("cannot start threads: {error}")))?;
         let threads = Arc::new(threads);
+        if let Ok(address) = listener.local_addr() {
+            addresses::check_public(&settings.proxy, Some(&address.to_string()))
+                .map_err(ServeError::Usage)?;
+        }
+        self.mark_jobs(&settings.supervisor.0);
+
         let is_insecure = settings.supervisor.0.insecure;
         let of_node = node::Settings::of(settings.node, &settings.supervisor);
         let name = self.machine.node(&of_node.file);
@@ -250,16 +259,26 @@ impl Up {
             self.stop_entrance.cancelled().then(|()| stopping::follow(&handle, &self.stop_waits_for));
 
         let stop_node = CancellationToken::new();
-        let entering = entering.inspect(give_up_if_failed).inspect(|_| stop_node.cancel());
+        let before_stop = OnceCell::new();
+        let entering = entering.inspect(give_up_if_failed).inspect(|_| {
+            before_stop.get_or_init(|| handle.snapshots().borrow().clone());
+            stop_node.cancel();
+        });
         let hosting = node
             .run_until(stop_node.cancelled())
             .inspect(give_up_if_failed)
             .inspect(|_| self.stop_entrance.cancel());
-        tokio::select! {
+        let ended = tokio::select! {
             (entered, hosted) = async { tokio::join!(entering, hosting) } => entered.and(hosted),
             never = Box::pin(following) => match never {},
             never = stopping => match never {},
+        };
+
+        if let Some(before) = before_stop.get() {
+            self.note_stop_failures(stopping::failures(before, &handle.snapshots().borrow()));
         }
+        Box::pin(self.unmark_if_no_jobs_wait(session)).await;
+        ended
     }
 
     async fn obey_signals(&self, first_signal: impl Future<Output = ()>) -> Infallible {

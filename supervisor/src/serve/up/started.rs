@@ -32,6 +32,7 @@ impl Up {
             releases: self.project.releases_of(&self.args.command),
             node: node.to_owned(),
             stored_as: self.stored_as(),
+            stop_failures: Vec::new(),
         };
         self.write(&started);
     }
@@ -39,6 +40,13 @@ impl Up {
     pub(super) fn note_stop(&self) {
         if let Some(started) = Started::read(&self.project.path("")) {
             self.write(&Started { is_stopping: true, ..started });
+        }
+    }
+
+    pub(super) fn note_stop_failures(&self, stop_failures: Vec<String>) {
+        stop_failures.iter().for_each(|failure| super::print::say(failure));
+        if let Some(started) = Started::read(&self.project.path("")).filter(|_| !stop_failures.is_empty()) {
+            self.write(&Started { stop_failures, ..started });
         }
     }
 

@@ -7,9 +7,9 @@ use tokio::{
     time::{Instant, sleep},
 };
 use wardkeep_node::{NodeHandle, NodeSnapshot};
-use wardkeep_proto::v1::WardState;
+use wardkeep_proto::v1::{Ward, WardState};
 use wardkeep_report::{
-    format::{millis, short_duration},
+    format::{millis, one_line, short_duration},
     names::short_name,
 };
 
@@ -36,13 +36,20 @@ pub(super) async fn follow(node: &NodeHandle, status: &watch::Sender<String>) ->
     }
 }
 
+/// What has gone wrong between the beginning of the shutdown and its end.
+pub(super) fn failures(before: &NodeSnapshot, after: &NodeSnapshot) -> Vec<String> {
+    let is_new = |ward: &&Ward| before.wards.iter().all(|it| it.last_error_id != ward.last_error_id);
+    let failed = after.wards.iter().filter(|it| !it.last_error_id.is_empty()).filter(is_new);
+    failed.map(|ward| one_line(&format!("{}: {}", short_name(ward), ward.status))).collect()
+}
+
 fn waits_for(node: &NodeSnapshot) -> String {
     match node.wards.iter().find(|ward| ward.state() == WardState::Stopping) {
         Some(ward) => {
             let grace = short_duration(millis(ward.spec.as_ref().and_then(|spec| spec.grace)));
             format!("{} to finish its work, within its grace of {grace}", short_name(ward))
         }
-        None if node.draining => "a release_command or its last programs to end".to_owned(),
+        None if node.draining => "a job, a scheduled command or a release_command to end".to_owned(),
         None => "the requests in progress".to_owned(),
     }
 }

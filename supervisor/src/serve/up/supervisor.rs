@@ -189,6 +189,7 @@ impl Up {
             let mut settings = source.read_for(&machine)?;
             flags::add_to_proxy(&args, &mut settings.proxy);
             drop(proxy::check(&settings.proxy, has_tls)?);
+            addresses::check_public(&settings.proxy, args.listen.as_ref())?;
             Ok(settings.supervisor.1)
         };
         let mut builder = Supervisor::builder().configured(self.name_of_source(), configuration, read_again);
