@@ -36,7 +36,11 @@ pub const ON_CHANGE: [(&str, ConfigEffect, &[&str]); 27] = [
         Refused,
         &["listen", "http_listen", "data_dir", "insecure", "public_metrics", "pulse_interval"],
     ),
-    ("supervisor", Refused, &["store", "store_password_file", "store_secret_file", "lease", "advertise"]),
+    (
+        "supervisor",
+        Refused,
+        &["store", "store_password_file", "store_secret_file", "project", "lease", "advertise"],
+    ),
     ("timings", Live, &["silence_ceiling", "relaunch_after", "attend_timeout", "forget_left_after"]),
     ("timings", Live, &["memory_window", "history", "tenant_header", "block_after_deaths"]),
     ("sessions", Live, &["mandate_grace"]),

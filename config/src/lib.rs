@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 #![allow(missing_docs, rustdoc::private_intra_doc_links, reason = "it is public only for our own crates")]
 
+pub mod changed_defaults;
 pub mod containers;
 pub mod convert;
 pub mod entries;
@@ -24,10 +25,9 @@ pub mod up;
 mod value_schemas;
 mod values;
 
-pub use file::{NodeFile, SupervisorFile};
-
 use std::{ops::Range, path::Path};
 
+pub use file::{NodeFile, SupervisorFile};
 use serde::de::DeserializeOwned;
 use toml::{
     Spanned,

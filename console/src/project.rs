@@ -1,5 +1,6 @@
 //! The folder `.wardkeep` of a project that `wardkeep up` runs: its data, and how other commands find it.
 
+pub mod fleet;
 pub mod jobs_mark;
 mod links;
 pub mod started;
@@ -40,6 +41,12 @@ const LINKS: &str = "links";
 
 /// Has the certificate of the node of a machine that has joined the fleet of another one.
 const JOINED: &str = "joined";
+
+/// Has the lines with which `up` has told of new defaults. It is empty in a project that never had others.
+pub const CHANGED_DEFAULTS: &str = "changed-defaults";
+
+/// Has the certificate of the node of a first machine.
+pub const NODE_CERTIFICATE: &str = "tls";
 
 /// Has the certificate of the supervisor of such a machine, if that stands by.
 const STANDBY: &str = "standby";

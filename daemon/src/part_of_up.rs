@@ -20,6 +20,7 @@ const OWN_NODE_CONNECTS_WITHIN: Duration = Duration::from_secs(15);
 pub(crate) struct PartOfUp {
     started: Instant,
     own_node: String,
+    pub(crate) project: Option<v1::ProjectMarks>,
     directory: watch::Receiver<Arc<v1::DirectoryView>>,
     stop_waits_for: watch::Receiver<String>,
 }
@@ -27,10 +28,11 @@ pub(crate) struct PartOfUp {
 impl PartOfUp {
     pub(crate) fn new(
         own_node: String,
+        project: Option<v1::ProjectMarks>,
         directory: watch::Receiver<Arc<v1::DirectoryView>>,
         stop_waits_for: watch::Receiver<String>,
     ) -> Self {
-        Self { started: Instant::now(), own_node, directory, stop_waits_for }
+        Self { started: Instant::now(), own_node, project, directory, stop_waits_for }
     }
 
     pub(crate) fn own_node(&self) -> &str {

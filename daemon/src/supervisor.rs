@@ -233,7 +233,9 @@ impl<L: Listener> Supervisor<L> {
         let open_to = access::open_to(address, builder.insecure).filter(|_| builder.certificates.is_none());
         let view = watch::Sender::default();
         let lasting = Lasting {
-            up: builder.stop_waits_for.map(|it| PartOfUp::new(builder.own_node, view.subscribe(), it)),
+            up: builder
+                .stop_waits_for
+                .map(|it| PartOfUp::new(builder.own_node, builder.project, view.subscribe(), it)),
             view,
             config: watch::Sender::new(builder.settings),
             file: builder.config,
@@ -391,6 +393,7 @@ pub fn local_uri(address: SocketAddr) -> String {
 fn services(lasting: &Lasting, stop: &CancellationToken) -> Result<(Health, Relay), Error> {
     let health = Health::default();
     let certificates = api::certificates::Api {
+        project: lasting.up.as_ref().and_then(|up| up.project.clone()),
         certificates: lasting.certificates.clone(),
         stop: stop.clone(),
         leadership: lasting.leadership.subscribe(),

@@ -514,6 +514,7 @@ impl NodeBuilder {
         }
         let file = self.earlier_file.as_ref().unwrap_or(&self.info.config_file);
         let state = StateDir::new(self.state_dir, &self.info.name, file);
+        let state = if self.is_part_of_up { state.in_project() } else { state };
         if let Some(predecessor) = predecessor {
             self.info.release.clone_from(&predecessor.release);
             self.info.on_trial = predecessor.on_trial;

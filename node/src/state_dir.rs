@@ -29,10 +29,26 @@ pub(crate) fn digest<'a>(parts: impl IntoIterator<Item = &'a str>) -> String {
     format!("{:016x}", hasher.finish())
 }
 
+fn default_dir() -> Option<PathBuf> {
+    // systemd lists the folders of `StateDirectory=`.
+    let of = |name| env::split_paths(&env::var_os(name)?).next().filter(|dir| dir.is_absolute());
+    let of_user = || of("XDG_STATE_HOME").or_else(|| Some(env::home_dir()?.join(".local/state")));
+    Some(of("STATE_DIRECTORY").or_else(|| Some(of_user()?.join("wardkeep")))?.join("nodes"))
+}
+
+/// Whether a folder can be written or created.
+fn is_writable(dir: &Path) -> bool {
+    dir.ancestors()
+        .find(|it| it.exists())
+        .is_some_and(|it| nix::unistd::access(it, nix::unistd::AccessFlags::W_OK).is_ok())
+}
+
 /// The folder of a node's files. Several nodes can share one.
 #[derive(Clone, Default)]
 pub(crate) struct StateDir {
     dir: Option<PathBuf>,
+    /// Set if `dir` is in a project's folder, which may be served, copied or committed: the place for variables.
+    outside: Option<PathBuf>,
     /// Tells this node from others.
     owner: String,
     writer: Arc<Writer>,
@@ -40,12 +56,23 @@ pub(crate) struct StateDir {
 
 impl StateDir {
     pub(crate) fn new(given: Option<PathBuf>, node: &str, config_file: &str) -> Self {
-        // systemd lists the folders of `StateDirectory=`.
-        let of = |name| env::split_paths(&env::var_os(name)?).next().filter(|dir| dir.is_absolute());
-        let of_user = || of("XDG_STATE_HOME").or_else(|| Some(env::home_dir()?.join(".local/state")));
-        let default =
-            || Some(of("STATE_DIRECTORY").or_else(|| Some(of_user()?.join("wardkeep")))?.join("nodes"));
-        Self { dir: given.or_else(default), owner: digest([node, config_file]), writer: Arc::default() }
+        Self {
+            dir: given.or_else(default_dir),
+            outside: None,
+            owner: digest([node, config_file]),
+            writer: Arc::default(),
+        }
+    }
+
+    /// Keeps variables in the user's own folder for state.
+    pub(crate) fn in_project(self) -> Self {
+        Self { outside: default_dir().filter(|dir| is_writable(dir)), ..self }
+    }
+
+    /// The place for the variables that belong to this file. `None`: they stay in it.
+    pub(crate) fn file_for_variables(&self, of: &StateFile) -> Option<StateFile> {
+        let name = format!("variables-{}", digest([of.path.as_ref()?.to_str()?]));
+        Some(of.at(self.outside.as_ref()?.join(name)))
     }
 
     /// What tells this node from others, also after a restart.
@@ -93,6 +120,11 @@ impl fmt::Display for StateFile {
 }
 
 impl StateFile {
+    /// Another file of the same node.
+    pub(crate) fn at(&self, path: PathBuf) -> Self {
+        Self { path: Some(path), writer: self.writer.clone() }
+    }
+
     /// `None` if it is missing, or if another user has written it: it may name a command.
     pub(crate) fn read(&self) -> Option<Vec<u8>> {
         let path = self.path.as_ref()?;

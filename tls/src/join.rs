@@ -12,7 +12,7 @@ use wardkeep_proto::{
     identity::{Identity, Role},
     supervisors::Supervisors,
     tls::{Io, connector_with},
-    v1::{JoinRequest, certificates_client::CertificatesClient},
+    v1::{JoinRequest, ProjectMarks, certificates_client::CertificatesClient},
 };
 
 use crate::{
@@ -40,7 +40,7 @@ pub async fn join(
     hosts: &[String],
     dir: &Path,
 ) -> Result<Result<Credentials, Status>, Error> {
-    join_as(false, token, name, hosts, dir).await
+    join_as(false, None, token, name, hosts, dir).await
 }
 
 /// Like [`join`], for the node of `wardkeep up`.
@@ -50,15 +50,17 @@ pub async fn join(
 #[doc(hidden)]
 pub async fn join_as_up(
     token: &Token,
+    project: Option<ProjectMarks>,
     name: &str,
     hosts: &[String],
     dir: &Path,
 ) -> Result<Result<Credentials, Status>, Error> {
-    join_as(true, token, name, hosts, dir).await
+    join_as(true, project, token, name, hosts, dir).await
 }
 
 async fn join_as(
     up: bool,
+    project: Option<ProjectMarks>,
     token: &Token,
     name: &str,
     hosts: &[String],
@@ -89,6 +91,7 @@ async fn join_as(
         public_key: key.der_bytes().to_vec(),
         signature: key.sign(token.secret.as_bytes()).map_err(TlsError::from)?,
         up,
+        project,
     });
     request.set_timeout(TIMEOUT);
     let issued = match CertificatesClient::new(Checked(channel)).join(request).await {

@@ -42,6 +42,8 @@ pub struct SupervisorFile {
     pub store_password_file: Option<PathBuf>,
     /// A file with the secret that encrypts the certificate authority in `store`.
     pub store_secret_file: Option<PathBuf>,
+    /// For `up`: the name of the project. A machine can join only if it has the same name or the same file. Default: the name of its folder.
+    pub project: Option<String>,
     /// How long the lease of the leader lasts, from 1s to 10m. Default: `"3s"`.
     #[serde(with = "duration")]
     #[schemars(schema_with = "value_schemas::duration")]

@@ -34,6 +34,8 @@ const LONGEST_WAIT: Duration = Duration::from_secs(30);
 pub(crate) struct Api {
     /// `None`: the supervisor has no TLS.
     pub(crate) certificates: Option<Arc<Certificates>>,
+    /// That of `wardkeep up`.
+    pub(crate) project: Option<v1::ProjectMarks>,
     /// Ends the waits of callers.
     pub(crate) stop: CancellationToken,
     pub(crate) leadership: watch::Receiver<v1::Leadership>,
@@ -69,16 +71,24 @@ impl v1::certificates_server::Certificates for Api {
         let (certificates, from) =
             certificates.zip(from).ok_or_else(|| deny("this supervisor has no authority"))?;
         let (this, now) = (certificates.clone(), SystemTime::now());
+        let other_project = self
+            .project
+            .as_ref()
+            .zip(request.project.as_ref())
+            .and_then(|(ours, theirs)| why_other_project(ours, theirs));
         let joined = certificates.with_file(move |file| {
             // Without the lock, so that wrong tokens hold up nobody.
             if let Err(why) = this.read()?.grant(&request.secret, now) {
+                return Ok(Err(why.to_string()));
+            }
+            if let Some(why) = other_project {
                 return Ok(Err(why));
             }
             let files = file.change(now, |authority| authority.join(&request, from, now))?;
             // The new member may call `Renew` at once.
             this.read().map(|_| Ok(files))
         });
-        Ok(Response::new(joined.await.map_err(Error::from)?.map_err(|why| deny(&why.to_string()))?))
+        Ok(Response::new(joined.await.map_err(Error::from)?.map_err(|why| deny(&why))?))
     }
 
     async fn renew(&self, request: Request<v1::RenewRequest>) -> Answer<v1::RenewReply> {
@@ -139,4 +149,14 @@ impl v1::certificates_server::Certificates for Api {
             }
         }
     }
+}
+
+fn why_other_project(ours: &v1::ProjectMarks, theirs: &v1::ProjectMarks) -> Option<String> {
+    let has_same_file = !ours.file_hash.is_empty() && ours.file_hash == theirs.file_hash;
+    (ours.name != theirs.name && !has_same_file).then(|| {
+        format!(
+            "the token is for the project {0:?}, and this is {1:.60?} with another file; if they are the same, write project = {0:?} under [supervisor]",
+            ours.name, theirs.name
+        )
+    })
 }

@@ -34,6 +34,9 @@ pub struct SupervisorBuilder {
     /// In `wardkeep up`: the name of the node in this process.
     #[doc(hidden)]
     pub own_node: String,
+    /// Set in `wardkeep up`. Machines of other projects cannot join.
+    #[doc(hidden)]
+    pub project: Option<wardkeep_proto::v1::ProjectMarks>,
     pub(super) certificates: Option<Arc<Certificates>>,
     #[doc(hidden)]
     pub join_secrets: Vec<crate::join_secrets::JoinSecret>,
@@ -69,6 +72,7 @@ impl Supervisor {
             notifies_systemd: false,
             stop_waits_for: None,
             own_node: String::new(),
+            project: None,
             certificates: None,
             join_secrets: Vec::new(),
             config: None,

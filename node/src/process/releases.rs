@@ -1,6 +1,7 @@
 //! The releases of one ward that its node remembers: the last good one, the one before it, and what the supervisor has said
 //! about those of its service.
 
+mod stored_variables;
 mod variables;
 
 use std::{
@@ -120,6 +121,7 @@ pub(crate) struct Releases {
     checks: [LastCheck; 2],
     next_look: Option<Instant>,
     file: StateFile,
+    variables_file: Option<StateFile>,
 }
 
 /// The part of [`Releases`] that a deploy replaces.
@@ -155,6 +157,12 @@ struct Stored {
     adopted: Option<WardRelease>,
     #[prost(message, optional, tag = "7")]
     withdrawn: Option<Release>,
+    /// The file that has the variables of these releases. Empty: they have their own.
+    #[prost(string, tag = "8")]
+    variables_file: String,
+    /// By which each of them is found there.
+    #[prost(fixed64, repeated, tag = "9")]
+    settings: Vec<u64>,
 }
 
 impl Releases {
@@ -164,8 +172,9 @@ impl Releases {
             tracing::warn!("{file} is damaged, so the ward starts with the release in its files: {error}");
             None
         });
-        let Stored { good, previous, deploy, overwritten, service, adopted, withdrawn } =
-            stored.unwrap_or_default();
+        let mut stored = stored.unwrap_or_default();
+        stored.fetch_variables(&file, program);
+        let Stored { good, previous, deploy, overwritten, service, adopted, withdrawn, .. } = stored;
         let own = OwnReleases {
             is_stored: good.is_some(),
             good: good.map(|release| kept(Arc::new(release.completed()))).unwrap_or_default(),
@@ -186,7 +195,7 @@ impl Releases {
     /// Writes the releases to their file. If that fails, they are lost when the node restarts, and `status` warns.
     pub(crate) fn store(&mut self) {
         let own = &self.own;
-        let stored = Stored {
+        let mut stored = Stored {
             good: own.good.get().filter(|_| own.is_stored).map(|it| Release::clone(it)),
             previous: own.previous.as_deref().cloned(),
             deploy: own.deploy.clone(),
@@ -194,7 +203,11 @@ impl Releases {
             service: self.standings.service.as_deref().cloned(),
             adopted: self.standings.adopted.clone(),
             withdrawn: own.withdrawn.as_deref().cloned(),
+            ..Stored::default()
         };
+        if let Some(file) = &self.variables_file {
+            stored.move_variables_to(file);
+        }
         self.file.write(&stored.encode_to_vec());
         self.next_look = None;
     }

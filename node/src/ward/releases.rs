@@ -30,7 +30,11 @@ impl WardTable {
         let HostedWard { ward, more, .. } = &mut self.wards[index];
         let program = ward.program().filter(|program| program.serve.is_some())?;
         let load = || {
-            Box::new(Releases::load(self.state.file("release", ward.name()), self.home.node.clone(), program))
+            let file = self.state.file("release", ward.name());
+            let for_variables = self.state.file_for_variables(&file);
+            let mut releases = Releases::load(file, self.home.node.clone(), program);
+            releases.keep_variables_in(for_variables);
+            Box::new(releases)
         };
         Some(more.as_mut()?.releases.get_or_insert_with(load))
     }

@@ -180,6 +180,7 @@ impl Transfer<'_> {
         };
         let (rows, held) =
             stores.import(wardkeep_config::input::decoded(io::stdin()), restore, holds, self.progress)?;
+        wardkeep_console::project::fleet::offer(&self.session.tls_dir);
         let document = json!({ "schema": "wardkeep.store-import/v1", "rows": rows, "held": held });
         let mut text = format!("imported {}\n", count(rows, "row"));
         if let Some(Stopped { dir, epoch }) = moved {

@@ -3,15 +3,18 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
-use wardkeep_console::operator::{
-    exit::{Exit, Failure},
-    resolve,
-    session::{Session, actor},
+use wardkeep_console::{
+    operator::{
+        exit::{Exit, Failure},
+        resolve,
+        session::{Session, actor},
+    },
+    project,
 };
 use wardkeep_proto::v1::{
     Fleet, Node, NodeRequest, UpgradeOutcome, UpgradeState, upgrades_client::UpgradesClient,
 };
-use wardkeep_report::{names::name_of, upgrades};
+use wardkeep_report::{format::one_line, names::name_of, upgrades};
 
 use crate::cli::{
     args::Change,
@@ -41,7 +44,8 @@ pub(super) async fn run(session: &Session, names: &[String], change: &Change) ->
     }
 
     let operation = Operation::new("upgrade", "upgrading", change);
-    change::each(session, operation, &targets, async |index| {
+    let knew_defaults = changed_defaults().is_some();
+    let exit = change::each(session, operation, &targets, async |index| {
         let name = &targets[index];
         let request = NodeRequest {
             node: name.clone(),
@@ -62,7 +66,18 @@ pub(super) async fn run(session: &Session, names: &[String], change: &Change) ->
         let (after, text) = wait(session, &node).await?;
         Ok(Made { line: format!("{name}: {text}"), before, after: Some(documents::node(&after)) })
     })
-    .await
+    .await?;
+
+    if !knew_defaults {
+        changed_defaults().unwrap_or_default().lines().for_each(|line| session.out.note(&one_line(line)));
+    }
+    Ok(exit)
+}
+
+/// What the `up` of this folder has said about new defaults. `None` until it has had them.
+fn changed_defaults() -> Option<String> {
+    let (_, data) = project::find_with_data()?;
+    std::fs::read_to_string(data?.dir.join(project::CHANGED_DEFAULTS)).ok()
 }
 
 /// The named nodes. Without names, all that can be upgraded in place.

@@ -199,6 +199,12 @@ impl Authority {
         self.up.insert(hash(token.secret.as_bytes()));
     }
 
+    /// Whether the node of a `wardkeep up` has got a certificate.
+    #[doc(hidden)]
+    pub fn has_up(&self) -> bool {
+        !self.up.is_empty()
+    }
+
     /// Gives these rights to the member that uses this certificate. It gets them with its next renewal, which is due now.
     pub fn make_up(&mut self, used: &Details) {
         if self.member(used).is_some() {

@@ -70,6 +70,19 @@ impl Release {
         }
     }
 
+    /// Removes its variables, and returns their names and values in turn.
+    pub(crate) fn take_variables(&mut self) -> Vec<Vec<u8>> {
+        std::mem::take(&mut self.env)
+    }
+
+    /// Gives it variables again. Its marks have these `settings`, even if the variables are others.
+    pub(crate) fn restore_variables(&mut self, env: Vec<Vec<u8>>, settings: u64) {
+        self.env = env;
+        if self.marks().settings != settings {
+            self.first_settings = Some(settings);
+        }
+    }
+
     /// Gives it the marks of `known`, if it is that release with the variables that were applied since.
     pub(crate) fn take_marks_of(&mut self, known: &Self) {
         if known.first_settings.is_some()

@@ -22,6 +22,10 @@ pub(crate) mod words;
 use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
+pub use wardkeep_config::{proxy::PolicyArg, schema::FileKind};
+pub use wardkeep_console::operator::options::{DEFAULT_SUPERVISOR, Format, Global};
+use wardkeep_console::project;
+pub use wardkeep_daemon::join_secrets::JoinSecret;
 
 pub use crate::cli::args::{
     call::{CallArgs, HealthArgs},
@@ -47,9 +51,6 @@ pub use crate::cli::args::{
     ward::{LogsArgs, RunArgs, WardCommand, WardRestart, WardTarget},
     words::understood,
 };
-pub use wardkeep_config::{proxy::PolicyArg, schema::FileKind};
-pub use wardkeep_console::operator::options::{DEFAULT_SUPERVISOR, Format, Global};
-pub use wardkeep_daemon::join_secrets::JoinSecret;
 
 /// The commit is from `build.rs`.
 pub(crate) const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("WARDKEEP_BUILT_FROM"), ")");
@@ -268,7 +269,16 @@ impl Cli {
     /// Copies global options into the commands that need them: `--supervisor` into `serve node`.
     #[must_use]
     pub fn settled(mut self) -> Self {
-        let tls_dir = self.global.tls_dir.get_or_insert_with(wardkeep_tls::default_dir).clone();
+        let tls_dir = self.global.tls_dir.get_or_insert_with(wardkeep_tls::default_dir);
+        if self.global.supervisor.is_none()
+            && !matches!(self.command, Command::Up(_) | Command::Serve(_))
+            && let Some((_, Some(data))) = project::find_with_data()
+            && let Some(own) =
+                project::fleet::own_tls_dir(tls_dir, &data.dir.canonicalize().unwrap_or(data.dir))
+        {
+            *tls_dir = own;
+        }
+        let tls_dir = tls_dir.clone();
         match &mut self.command {
             Command::Serve(Serve::Node(node)) => {
                 (node.supervisor, node.tls_dir) = (self.global.supervisor.clone(), tls_dir)

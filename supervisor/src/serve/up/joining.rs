@@ -9,14 +9,14 @@ use std::{fs, path::Path, time::Duration};
 use sha2::{Digest as _, Sha256};
 use tokio::time::timeout;
 use wardkeep_config::{
-    NodeFile,
-    up::{FILE, Machine, Settings},
+    NodeFile, SupervisorFile,
+    up::{FILE, Machine, Settings, Source},
 };
 use wardkeep_console::{
     operator::exit::{Exit, Failure},
     project::{self, Project},
 };
-use wardkeep_proto::machine_name;
+use wardkeep_proto::{machine_name, v1::ProjectMarks};
 use wardkeep_report::format::list;
 use wardkeep_tls::{
     Credentials, Token, authority::AuthorityFile, has_certificate, join_as_up, joined_supervisor,
@@ -104,12 +104,24 @@ pub(super) fn has_tls(machine: &Machine, settings: &Settings, tls_dir: &Path) ->
     }
 }
 
+/// What tells this project from another. Many have the folder `current`, so the one above that counts.
+pub(super) fn marks_of(project: &Project, source: &Source, file: &SupervisorFile) -> ProjectMarks {
+    let of_folder =
+        project.folder().iter().rfind(|it| *it != "current").unwrap_or_default().to_string_lossy();
+    let text = source.file.as_ref().and_then(|file| fs::read(file).ok());
+    ProjectMarks {
+        name: file.project.clone().unwrap_or_else(|| of_folder.into_owned()),
+        file_hash: text.map_or_default(|text| Sha256::digest(text).to_vec()),
+    }
+}
+
 /// Joins if there is a new token. `None` on the first machine.
 pub(super) async fn join(
     args: &JoiningArgs,
     machine: &Machine,
     settings: &Settings,
     project: &Project,
+    marks: &ProjectMarks,
 ) -> Result<Option<Joined>, ServeError> {
     let Machine::Joined(name) = machine else { return Ok(None) };
     let file = &settings.node.0;
@@ -124,7 +136,7 @@ pub(super) async fn join(
         if before.is_none() && !args.yes {
             ask_about_workers(file).await.map_err(ServeError::Usage)?;
         }
-        match exchange(&token, name, &dir).await {
+        match exchange(&token, marks, name, &dir).await {
             Ok(()) => print::say(&format!(
                 "joined {} as node {name}; from now on, `wardkeep up` needs no token here",
                 token.supervisor
@@ -163,9 +175,9 @@ async fn ask_about_workers(file: &NodeFile) -> Result<(), String> {
 }
 
 /// Gets the certificate. The error is one line.
-async fn exchange(token: &Token, name: &str, dir: &Path) -> Result<(), String> {
+async fn exchange(token: &Token, marks: &ProjectMarks, name: &str, dir: &Path) -> Result<(), String> {
     let address = format!("https://{}", token.supervisor);
-    let answer = timeout(JOIN_TIMEOUT, join_as_up(token, name, &[], dir)).await;
+    let answer = timeout(JOIN_TIMEOUT, join_as_up(token, Some(marks.clone()), name, &[], dir)).await;
     let answer =
         answer.map_err(|_| Failure::no_answer(&address).message)?.map_err(|error| error.to_string())?;
     answer.map_err(|status| {

@@ -2,6 +2,7 @@
 //! supervisor only as a standby. [`supervisor`] and [`node`] set those two parts up.
 
 mod addresses;
+mod changed_defaults;
 mod docker;
 mod flags;
 mod handover;
@@ -35,11 +36,11 @@ use wardkeep_config::{
 };
 use wardkeep_console::{
     operator::{exit::Exit, options::Global, session::Session},
-    project::{self, Project},
+    project::{self, Project, fleet},
 };
 use wardkeep_containers::Compose;
 use wardkeep_node::{Node, Upgrader};
-use wardkeep_proto::{Error, identity::Role};
+use wardkeep_proto::{Error, identity::Role, v1};
 use wardkeep_proxy::{self as proxy, Entrance, Threads};
 use wardkeep_server::{panics, telemetry, upgrade::first_process};
 
@@ -60,7 +61,11 @@ const ECHO: Duration = Duration::from_millis(300);
 ///
 /// # Errors
 /// See [`ServeError`].
-pub fn up(args: UpArgs, global: Global, log_args: &LogArgs) -> LocalBoxFuture<'_, Result<(), ServeError>> {
+pub fn up(
+    args: UpArgs,
+    mut global: Global,
+    log_args: &LogArgs,
+) -> LocalBoxFuture<'_, Result<(), ServeError>> {
     Box::pin(async move {
         let compose = match (args.docker, args.check) {
             (false, _) => None,
@@ -76,7 +81,11 @@ pub fn up(args: UpArgs, global: Global, log_args: &LogArgs) -> LocalBoxFuture<'_
             source.named_file.as_deref().and_then(Path::parent)
         };
         let folder = folder.unwrap_or(&working_folder).to_owned();
-        let tls_dir = global.tls_dir.clone().unwrap_or_default();
+        let tls_dir_of_machine = global.tls_dir.clone().unwrap_or_default();
+        let own_tls_dir = fleet::own_tls_dir(&tls_dir_of_machine, &fleet::data_of(&folder));
+        let is_beside_fleet = own_tls_dir.is_some();
+        let tls_dir = own_tls_dir.unwrap_or_else(|| tls_dir_of_machine.clone());
+        global.tls_dir = Some(tls_dir.clone());
         let machine = joining::machine(&args.joining, &folder, &tls_dir).map_err(ServeError::Usage)?;
         let (handover, mut settings) =
             Handover::read(&source, &machine, &working_folder).map_err(ServeError::Usage)?;
@@ -96,9 +105,20 @@ pub fn up(args: UpArgs, global: Global, log_args: &LogArgs) -> LocalBoxFuture<'_
         let mut first_signal = Box::pin(shutdown_signal());
         let project = Project::open(&folder).await.map_err(ServeError::Usage)?;
         project.notices.iter().for_each(|notice| print::say(notice));
+        changed_defaults::tell_once(&project, &settings);
+        if machine == Machine::First {
+            fleet::claim(&tls_dir, &fleet::data_of(&folder));
+        } else if machine == Machine::Alone && is_beside_fleet {
+            print::say(&format!(
+                "the fleet of this machine is another project's, so this one runs alone; if it is this one's: ln -sfn {} {}",
+                fleet::data_of(&folder).display(),
+                tls_dir_of_machine.join(fleet::OWNER).display()
+            ));
+        }
+        let marks = joining::marks_of(&project, &source, &settings.supervisor.0);
         let joined = tokio::select! {
             biased;
-            joined = Box::pin(joining::join(&args.joining, &machine, &settings, &project)) => joined?,
+            joined = Box::pin(joining::join(&args.joining, &machine, &settings, &project, &marks)) => joined?,
             () = &mut first_signal => return Ok(()),
         };
         let up = Up {
@@ -109,6 +129,8 @@ pub fn up(args: UpArgs, global: Global, log_args: &LogArgs) -> LocalBoxFuture<'_
             project,
             tls_dir,
             has_tls,
+            is_beside_fleet,
+            marks,
             machine,
             joined,
             handover,
@@ -137,6 +159,9 @@ struct Up {
     project: Project,
     tls_dir: PathBuf,
     has_tls: bool,
+    /// The machine has the fleet of another project. That one's other machines know it by the default port.
+    is_beside_fleet: bool,
+    marks: v1::ProjectMarks,
     machine: Machine,
     joined: Option<Joined>,
     handover: Handover,

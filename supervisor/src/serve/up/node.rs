@@ -6,6 +6,7 @@ use wardkeep_config::{
     NodeFile, SupervisorFile,
     file::{NODE_ADDRESS, SupervisorConfig},
 };
+use wardkeep_console::project::NODE_CERTIFICATE;
 use wardkeep_daemon::supervisor::SharedStore;
 use wardkeep_node::{Node, NodeConfig};
 use wardkeep_proto::{
@@ -30,9 +31,6 @@ use crate::{
     cli::args::StoreArgs,
     serve::{ServeError, all_addresses, node_builder},
 };
-
-/// The folder of that certificate, in the project's data.
-pub(super) const CERTIFICATE: &str = "tls";
 
 /// What the node needs of the file.
 pub(super) struct Settings {
@@ -120,7 +118,7 @@ impl Up {
 
     /// The certificate that the first machine's node has had, if it is still valid.
     pub(super) fn earlier_certificate(&self, name: &str) -> Option<Credentials> {
-        let known = Credentials::open(self.project.path(CERTIFICATE)).ok()?;
+        let known = Credentials::open(self.project.path(NODE_CERTIFICATE)).ok()?;
         (known.identity().name() == name && known.check().is_ok()).then_some(known)
     }
 
@@ -155,7 +153,7 @@ impl Up {
         }
         if store.store.is_some()
             && until > Some(SystemTime::now())
-            && !has_certificate(&self.project.path(CERTIFICATE))
+            && !has_certificate(&self.project.path(NODE_CERTIFICATE))
         {
             return Err(ServeError::Usage(format!(
                 "another machine of this store is node {name}; join with a token from `wardkeep tls token --up`, or if that machine is gone, run `wardkeep tls revoke {member}`"
@@ -180,8 +178,14 @@ impl Up {
         let host =
             token.supervisor.rsplit_once(':').map(|(host, _)| host.trim_matches(['[', ']']).to_owned());
         token.supervisor = supervisor.trim_start_matches("https://").to_owned();
-        let joined =
-            wardkeep_tls::join_as_up(&token, name, host.as_slice(), &self.project.path(CERTIFICATE)).await?;
+        let joined = wardkeep_tls::join_as_up(
+            &token,
+            None,
+            name,
+            host.as_slice(),
+            &self.project.path(NODE_CERTIFICATE),
+        )
+        .await?;
         joined.map_err(|status| Error::from_status(&status))
     }
 }

@@ -18,7 +18,7 @@ use wardkeep_tls::{Credentials, has_certificate, joined_supervisor};
 use super::{
     Up,
     addresses::{self, if_free, with_remedy},
-    flags, node, print,
+    flags, print,
 };
 use crate::{
     cli::args::ServeSupervisor,
@@ -99,7 +99,7 @@ impl Up {
             Some(joined) => joined.supervisor.clone(),
             None => {
                 self.earlier_certificate(node).filter(|it| it.identity().is_up() && self.has_tls)?;
-                joined_supervisor(&self.project.path(node::CERTIFICATE))?
+                joined_supervisor(&self.project.path(wardkeep_console::project::NODE_CERTIFICATE))?
             }
         };
         match &file.listen {
@@ -213,7 +213,9 @@ impl Up {
 
         let is_for_other_machines = self.has_tls && self.joined.is_none() && file.listen.is_none();
         let data_dir = file.data_dir.clone().or(flags.data_dir.clone());
-        let bound = bind_supervisor(builder, flags, file, if_free, pending()).await;
+        builder.project = Some(self.marks.clone());
+        let choose = if self.is_beside_fleet { beside_fleet } else { if_free };
+        let bound = bind_supervisor(builder, flags, file, choose, pending()).await;
         if let Ok(Some(supervisor)) = &bound {
             if self.joined.is_some() && !has_certificate(&self.supervisor_dir()) {
                 let why = format!(
@@ -228,4 +230,10 @@ impl Up {
         self.handover.note_data(data_dir.unwrap_or_else(|| self.project.path("")));
         bound.map_err(|error| with_remedy(error, "`listen` or `http_listen` under [supervisor]"))
     }
+}
+
+/// Leaves the default port to the other project, which may not have started yet. This one stays the same, for a fleet of its own.
+fn beside_fleet(default: &str) -> String {
+    let Some((host, port)) = default.rsplit_once(':') else { return if_free(default) };
+    if_free(&format!("{host}:{}", port.parse::<u16>().map_or(0, |port| port.saturating_add(10))))
 }
