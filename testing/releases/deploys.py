@@ -37,7 +37,6 @@ def install(lab: Lab, release: int) -> None:
 
 
 def start_node(lab: Lab, flags: str = "") -> None:
-    lab.env["XDG_STATE_HOME"] = "/proc/self/cwd/state"
     lab.serve("n3", f"serve node --name n3 --config /proc/self/cwd/n3.toml {flags}")
     lab.await_wards({"n3/shop": "running"})
 

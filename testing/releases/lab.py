@@ -71,6 +71,8 @@ class Lab:
             "USER": "tester",
             "WARDKEEP_SUPERVISOR": f"http://{self.supervisor}",
             "WARDKEEP_TLS_DIR": "no-tls",
+            # A node remembers which wards were stopped. This path is the same on every machine, and another folder in each lab.
+            "XDG_STATE_HOME": "/proc/self/cwd/state",
         }
         for name in ("worker.py", "worker.proto"):
             shutil.copy(HERE / name, self.dir)

@@ -49,6 +49,8 @@ def write(binary: Path, engine: str, into: Path) -> list[str]:
         lab.stop("supervisor")
         lab.kill("n1")
 
+        # It has the port and the folder of this run.
+        (lab.dir / "authority/store.json").unlink(missing_ok=True)
         common = ["NOTICE", "secret", "n1.toml", *(["token", "members"] * has_tls), *(deploys.FILES * has_deploys)]
         if database:
             lab.write("dump.sql", database.dump())

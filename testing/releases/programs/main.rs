@@ -18,3 +18,6 @@ mod release_de588106;
 
 #[path = "f203ae23/mod.rs"]
 mod release_f203ae23;
+
+#[path = "21f7b24d/mod.rs"]
+mod release_21f7b24d;

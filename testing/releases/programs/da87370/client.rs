@@ -100,6 +100,7 @@ async fn a_silent_member_loses_and_an_observer_sees_the_call() {
     let (codes, mut observed) = mpsc::unbounded_channel();
     let layer: ReplicatedLayer = Replicated::builder()
         .assume_idempotent()
+        .policy(ReplicationPolicy::All(2))
         .default_deadline(Duration::from_secs(60))
         .observer(Codes(codes))
         .into_layer()
