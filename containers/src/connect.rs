@@ -1,6 +1,6 @@
 //! Finds the container engine, and the container in which this process runs.
 
-use std::{io::ErrorKind, time::Duration};
+use std::{io::ErrorKind, path::Path, time::Duration};
 
 use bollard::{API_DEFAULT_VERSION, Docker};
 use tokio::{
@@ -18,8 +18,20 @@ const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 const WITHOUT: &str = "without it, `wardkeep proxy --member dns:///SERVICE:PORT` gives hedging and failover";
 
+/// Where the [guard](super::guard) listens. `/dev` is in memory and new at each start, even in a read-only container.
+pub(super) const GUARD_SOCKET: &str = "/dev/wardkeep-engine.sock";
+
+/// Where the engine itself listens.
+pub(super) fn host() -> String {
+    std::env::var("DOCKER_HOST").unwrap_or_else(|_| format!("unix://{SOCKET}"))
+}
+
 pub(super) async fn engine() -> Result<Docker, String> {
-    let host = std::env::var("DOCKER_HOST").unwrap_or_else(|_| format!("unix://{SOCKET}"));
+    let is_guarded = Path::new(GUARD_SOCKET).exists();
+    engine_at(&if is_guarded { format!("unix://{GUARD_SOCKET}") } else { host() }).await
+}
+
+pub(super) async fn engine_at(host: &str) -> Result<Docker, String> {
     let seconds = REQUEST_TIMEOUT.as_secs();
     let docker = match host.strip_prefix("unix://") {
         Some(path) => {
@@ -31,7 +43,7 @@ pub(super) async fn engine() -> Result<Docker, String> {
             })?;
             Docker::connect_with_unix(path, seconds, API_DEFAULT_VERSION)
         }
-        None => Docker::connect_with_http(&host, seconds, API_DEFAULT_VERSION),
+        None => Docker::connect_with_http(host, seconds, API_DEFAULT_VERSION),
     };
     let docker =
         docker.map_err(|error| format!("DOCKER_HOST: {}; write tcp://HOST:PORT", describe(&error)))?;

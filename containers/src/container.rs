@@ -58,9 +58,13 @@ pub(super) struct Known {
 }
 
 impl Known {
+    pub(super) fn new(inspected: ContainerInspectResponse) -> Self {
+        Self { inspected, ..Self::default() }
+    }
+
     #[cfg(test)]
     pub(super) fn of(inspected: serde_json::Value) -> Self {
-        Self { inspected: serde_json::from_value(inspected).unwrap(), ..Self::default() }
+        Self::new(serde_json::from_value(inspected).unwrap())
     }
 
     /// The ID of its image.

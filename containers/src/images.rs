@@ -24,7 +24,7 @@ use super::{Compose, container::Known, is_absent, settings::IMAGE, unless_absent
 use crate::engine::describe;
 
 /// Its tags are PROJECT.SERVICE.ID.
-const REPOSITORY: &str = "wardkeep-kept";
+pub(super) const REPOSITORY: &str = "wardkeep-kept";
 
 /// So many images that a service no longer runs keep their tags. A rejected one must not push out the one for an undo.
 const EARLIER_IMAGES: usize = 2;

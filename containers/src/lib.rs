@@ -4,7 +4,7 @@
 //! [`container`] and [`labels`] read one container and one service. [`changes`] does what a ward's pool asks for, and
 //! [`settings`] describes the containers that a deploy makes, with [`defaults`] for what comes from their image. [`plan`] says what a deploy
 //! will not do, [`images`] keeps the images that it needs, and [`neighbours`] finds the services that a restart leaves behind.
-//! [`first_check`] shortens the wait for a new container.
+//! [`first_check`] shortens the wait for a new container. [`guard`] stands between all this and the engine.
 //!
 //! Events only say which container to inspect, and whether it was asked to stop. So a lost one cannot leave a wrong state behind.
 //!
@@ -18,6 +18,7 @@ mod container;
 mod defaults;
 pub mod engine;
 mod first_check;
+pub mod guard;
 mod images;
 mod labels;
 mod neighbours;

@@ -178,9 +178,19 @@ fn of_service(old: &Known, defaults: &Defaults) -> ContainerCreateBody {
         labels: Some(labels),
         stop_signal: unless_default(config.stop_signal, &image.stop_signal),
         stop_timeout: config.stop_timeout,
-        host_config: old.inspected.host_config.clone().map(|host| with_volumes_of(old, host)),
+        host_config: host_config(old),
         ..ContainerCreateBody::default()
     }
+}
+
+/// What a container that takes the place of `old` gets from the machine.
+pub(super) fn host_config(old: &Known) -> Option<HostConfig> {
+    old.inspected.host_config.clone().map(|host| with_volumes_of(old, host))
+}
+
+/// The same for a candidate.
+pub(super) fn unpublished(host: HostConfig) -> HostConfig {
+    HostConfig { restart_policy: None, port_bindings: None, publish_all_ports: None, ..host }
 }
 
 /// Names the anonymous volumes of a container, so that the next one has their data. Compose does the same.
@@ -242,8 +252,7 @@ pub(super) fn candidate(old: &Known, defaults: &Defaults, unique: &str) -> Setti
     labels.retain(|name, _| name.starts_with(OF_COMPOSE) && name != NUMBER);
     let marks = [(ONE_OFF, "True"), (CANDIDATE, "true"), ("traefik.enable", "false")];
     labels.extend(marks.map(|(name, value)| (name.to_owned(), value.to_owned())));
-    let host = body.host_config.take().unwrap_or_default();
-    let host = HostConfig { restart_policy: None, port_bindings: None, publish_all_ports: None, ..host };
+    let host = unpublished(body.host_config.take().unwrap_or_default());
     // The engine's DNS knows host names, too.
     let body = ContainerCreateBody { hostname: None, labels: Some(labels), host_config: Some(host), ..body };
     let [project, service] = [PROJECT, SERVICE].map(|name| old.label(name).unwrap_or_default());

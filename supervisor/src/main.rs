@@ -22,6 +22,12 @@ fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(exit) => return exit.into(),
     };
+    if !matches!(cli.command, Command::Serve(Serve::EngineGuard))
+        && let Err(error) = wardkeep_containers::guard::follow_user_of_up()
+    {
+        eprintln!("wardkeep: cannot become the user of `up`: {error}");
+        return Exit::Failed.into();
+    }
     let serves = matches!(cli.command, Command::Up(_) | Command::Serve(_) | Command::Proxy(_));
     let mut builder = if serves {
         tokio::runtime::Builder::new_multi_thread()
@@ -47,6 +53,7 @@ fn main() -> ExitCode {
     let exit = match cli.command {
         Command::Serve(Serve::Supervisor(args)) => run(serve::supervisor(args, &cli.log)),
         Command::Serve(Serve::Node(args)) => run(serve::node(args, &cli.log)),
+        Command::Serve(Serve::EngineGuard) => run(serve::engine_guard()),
         Command::Up(args) => run(serve::up(args, cli.global, &cli.log)),
         Command::Proxy(args) => run(serve::proxy(args, cli.global, &cli.log)),
         Command::Top => runtime.block_on(console::top(cli.global)),

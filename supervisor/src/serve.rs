@@ -313,6 +313,14 @@ fn given(keys: &[(&'static str, bool)]) -> Vec<&'static str> {
     keys.iter().filter(|(_, given)| *given).map(|(key, _)| *key).collect()
 }
 
+/// Runs the guard of `up --docker` until its container ends.
+///
+/// # Errors
+/// See [`ServeError`].
+pub fn engine_guard() -> LocalBoxFuture<'static, Result<(), ServeError>> {
+    Box::pin(async { wardkeep_containers::guard::serve().await.map_err(ServeError::Usage)? })
+}
+
 /// Runs a node until SIGTERM or Ctrl-C.
 ///
 /// # Errors

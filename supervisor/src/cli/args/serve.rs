@@ -19,6 +19,9 @@ pub enum Serve {
         after_help = "Example:\n  wardkeep serve node --config node.toml --supervisor http://127.0.0.1:7400"
     )]
     Node(ServeNode),
+    /// Hold the socket of the container engine for `up --docker`, which starts this
+    #[command(hide = true)]
+    EngineGuard,
 }
 
 /// Arguments of `serve supervisor`.

@@ -1,6 +1,9 @@
 //! What `--docker` adds to `wardkeep up`.
 
-use std::{convert::Infallible, future::pending, net::Ipv4Addr, sync::Arc, time::Duration};
+use std::{
+    convert::Infallible, future::pending, net::Ipv4Addr, os::unix::process::CommandExt as _,
+    process::Command, sync::Arc, time::Duration,
+};
 
 use tokio::{net::TcpListener, runtime::Handle, time::sleep};
 use tokio_util::sync::CancellationToken;
@@ -8,8 +11,12 @@ use wardkeep_config::{
     containers::Services,
     up::{Machine, Source},
 };
-use wardkeep_console::{operator::session::Session, project::Project, web};
-use wardkeep_containers::Compose;
+use wardkeep_console::{
+    operator::session::Session,
+    project::{IN_CONTAINER, Project},
+    web,
+};
+use wardkeep_containers::{Compose, guard};
 use wardkeep_node::{NodeConfig, NodeHandle};
 use wardkeep_server::upgrade::listeners;
 
@@ -20,6 +27,14 @@ const WEB_PORT: u16 = 7480;
 
 /// The node refuses new labels of a ward while that is deployed.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// Gives up root, and reads the project.
+pub(super) async fn open() -> Result<Arc<Compose>, String> {
+    let mut command = Command::new("/proc/self/exe");
+    command.arg0("wardkeep").args(["serve", "engine-guard"]);
+    guard::start(command, IN_CONTAINER.as_ref()).await?;
+    Compose::open().await
+}
 
 pub(super) fn services(compose: &Arc<Compose>) -> Services {
     let compose = compose.clone();
