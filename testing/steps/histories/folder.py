@@ -41,6 +41,8 @@ class Outage:
 
 
 class Folder:
+    PROGRAM = "program.py"
+
     def __init__(self, home, name, project, port, wardkeep, say):
         self.home = home
         self.name = name
@@ -97,6 +99,8 @@ class Folder:
 
         proto = f'proto = "{self.root}/shop.proto"'
         serve = 'protocol = "http"' if project.protocol == "http" else f'{proto}, services = ["shop.Web"]'
+        # This program may run twice. One that may not is in awkward.py.
+        serve += ", stop_first = false"
         if project.workers:
             serve += f", workers = {project.workers}"
         text += self.ward("web") + f"serve = {{ {serve} }}\ncopies = {self.settings['copies']}\n"
@@ -130,7 +134,7 @@ class Folder:
             replace(self.root / "app.env", f"SECRET={number}\n")
 
     def install(self, number, flaw):
-        source = (HERE / "program.py").read_text()
+        source = (HERE / self.PROGRAM).read_text()
         source = source.replace("RELEASE = 0", f"RELEASE = {number}", 1).replace('FLAW = ""', f'FLAW = "{flaw}"', 1)
         is_in_place = self.project.layout == "in place"
         folder = self.root / ("current" if is_in_place else f"releases/{number}")
@@ -141,8 +145,11 @@ class Folder:
             if self.project.layout == "file behind link":
                 replace(folder / "wardkeep.toml", self.file())
             if not is_in_place:
-                (self.root / "next").symlink_to(f"releases/{number}")
-                (self.root / "next").replace(self.root / "current")
+                self.link(f"releases/{number}")
+
+    def link(self, release):
+        (self.root / "next").symlink_to(release)
+        (self.root / "next").replace(self.root / "current")
 
     def run_quietly(self, line):
         options = {"cwd": self.cwd, "env": self.env, "stdin": subprocess.DEVNULL, "timeout": COMMAND_SECONDS}

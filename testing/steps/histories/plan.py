@@ -35,6 +35,8 @@ class Project:
     # There is memory for so many copies of the web program, and each process may open so many files. 0: no limit.
     room: int = 0
     open_files: int = 0
+    # What makes the program awkward, from `TRAITS`. Such a project has only the web program.
+    traits: tuple = ()
 
     def wards(self):
         """Those that keep running."""
@@ -182,6 +184,33 @@ def with_limits(project, steps, dice):
     most_copies = max([project.copies] + [step.argument for step in steps if step.kind == "edit copies"])
     room = dice.choice([0, 0, most_copies, most_copies + 1])
     return dataclasses.replace(project, room=room, open_files=dice.choice([0, 0, 256]))
+
+
+# A program with one of the first three cannot have several copies.
+TRAITS = ["memory", "lock", "timer", "children", "links", "secrets"]
+AWKWARD_STEPS = 8
+AWKWARD_KINDS = [
+    ("restart ward", None),
+    ("stop ward", None),
+    ("new secret", None),
+    ("deploy", ""),
+    ("deploy", "web fails"),
+    ("deploy", "web crashes"),
+    ("deploy and undo", ""),
+    ("upgrade", None),
+    ("reboot", None),
+    ("kill up", None),
+    ("kill program", None),
+]
+
+
+def generate_awkward(seed):
+    """The same for a program that was written to run alone. Any six seeds in a row have each trait."""
+    dice = random.Random(f"awkward {seed}")
+    traits = tuple(it for it in TRAITS if it == TRAITS[seed % len(TRAITS)] or dice.random() < 0.3)
+    copies = 1 if set(traits) & set(TRAITS[:3]) else dice.choice([1, 2, 3])
+    steps = [Step(*dice.choice(AWKWARD_KINDS), number, round=number) for number in range(1, AWKWARD_STEPS + 1)]
+    return Project(copies=copies, traits=traits), steps
 
 
 def rounds(steps):

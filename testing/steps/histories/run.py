@@ -37,19 +37,24 @@ START_SECONDS = 2
 next_start = threading.Lock()
 
 
+def generate(args, seed):
+    return plan.generate_awkward(seed) if args.awkward else plan.generate(seed)
+
+
 def play_here(args):
     """Plays one history in this process, and prints its report as JSON."""
     os.environ |= {"GRPC_ENABLE_FORK_SUPPORT": "0", "GRPC_VERBOSITY": "NONE"}
+    from awkward import AwkwardHistory
     from history import History
     from promises import Promises
 
-    project, steps = plan.generate(args.seed)
+    project, steps = generate(args, args.seed)
     steps = [step for step in steps if args.only is None or step.number in args.only]
-    history = History(args.wardkeep, pathlib.Path(args.inside), project, steps)
+    history = (AwkwardHistory if args.awkward else History)(args.wardkeep, pathlib.Path(args.inside), project, steps)
     file = history.shop.file()
     try:
         history.play()
-        broken = [dataclasses.asdict(it) for it in Promises(history).check()]
+        broken = [dataclasses.asdict(it) for it in (history.broken if args.awkward else Promises(history).check())]
     except Exception:  # noqa: BLE001 Whatever it is, the reader needs the steps that led to it.
         broken = [{"promise": "none", "what": "the history breaks off", "at": time.monotonic()}]
         broken[0]["detail"] = traceback.format_exc()
@@ -80,12 +85,13 @@ def limited(project):
 def play(args, seed, only):
     with next_start:
         time.sleep(START_SECONDS)
-    project = plan.generate(seed)[0]
+    project = generate(args, seed)[0]
     with tempfile.TemporaryDirectory(prefix="history-") as temporary, limited(project) as (env, cgroup):
         home = pathlib.Path(temporary)
         if args.keep:
             home = pathlib.Path(tempfile.mkdtemp(prefix=f"{seed}-", dir=args.keep))
         command = [*ISOLATED, sys.executable, __file__, args.wardkeep, "--seed", str(seed), "--inside", str(home)]
+        command += ["--awkward"] * args.awkward
         if only is not None:
             command += ["--only", ",".join(map(str, only))]
         printed = subprocess.run(command, stdout=subprocess.PIPE, timeout=HISTORY_SECONDS, env=env, check=True).stdout
@@ -102,21 +108,22 @@ def play(args, seed, only):
     return report
 
 
-def show(report, wardkeep):
+def show(report, args):
     """Prints the project, and what was typed until its last broken promise."""
-    print(f"\nSeed {report['seed']}: {plan.generate(report['seed'])[0]}\n\n{report['file']}")
+    print(f"\nSeed {report['seed']}: {generate(args, report['seed'])[0]}\n\n{report['file']}")
     marks = [(it["at"], f"BROKEN ({it['promise']}): {it['what']}: {it['detail']}") for it in report["new"]]
     end = max((at for at, _ in marks), default=float("inf"))
     for at, line in sorted([*map(tuple, report["transcript"]), *marks], key=lambda entry: entry[0]):
         if at <= end:
             print(f"{at:6.1f}  {line}")
     if marks:
-        print(f"\nTo find the steps that matter: {sys.argv[0]} {wardkeep} --seed {report['seed']} --shrink\n")
+        flags = f"--seed {report['seed']} --shrink" + " --awkward" * args.awkward
+        print(f"\nTo find the steps that matter: {sys.argv[0]} {args.wardkeep} {flags}\n")
 
 
 def shrink(args, threads):
     """Leaves out parts of the history for as long as its first broken promise still breaks."""
-    numbers = args.only or [step.number for step in plan.generate(args.seed)[1]]
+    numbers = args.only or [step.number for step in generate(args, args.seed)[1]]
     best = play(args, args.seed, numbers)
     if not best["new"]:
         sys.exit(f"Seed {args.seed} has kept its promises this time, so its fault depends on timing. Try again.")
@@ -147,7 +154,7 @@ def play_all(args, threads):
         report = played.result()
         reports.append(report)
         if report["new"] or args.count == 1:
-            show(report, args.wardkeep)
+            show(report, args)
         verdict = "BROKEN" if report["new"] else "kept, but for known faults" if report["broken"] else "kept"
         print(f"{len(reports)} of {args.count}: seed {report['seed']}, {verdict}", flush=True)
 
@@ -157,8 +164,9 @@ def play_all(args, threads):
             seeds_of[f"known: {it['known']}" if it["known"] else f"BROKEN: {it['what']}"].add(report["seed"])
     for what, found_in in sorted(seeds_of.items()):
         print(f"{len(found_in):4}  {what} (seeds {', '.join(map(str, sorted(found_in)[:5]))})")
-    pairs = len(plan.WEIGHTS) ** 2
-    print(f"{pairs - len(plan.missing_pairs(seeds))} of {pairs} pairs of kinds of step have occurred")
+    if not args.awkward:
+        pairs = len(plan.WEIGHTS) ** 2
+        print(f"{pairs - len(plan.missing_pairs(seeds))} of {pairs} pairs of kinds of step have occurred")
     return not any(report["new"] for report in reports)
 
 
@@ -169,6 +177,7 @@ def main():
     parser.add_argument("--count", type=int, default=1, help="how many histories to play")
     parser.add_argument("--jobs", type=int, default=2 * os.cpu_count(), help="how many to play at once")
     parser.add_argument("--only", type=lambda text: [int(it) for it in text.split(",") if it], help="numbers of steps")
+    parser.add_argument("--awkward", action="store_true", help="use programs that were written to run alone")
     parser.add_argument("--shrink", action="store_true", help="cut a failing history down to the steps that matter")
     parser.add_argument("--no-known", action="store_true", help="fail for known faults, too")
     parser.add_argument("--keep", metavar="DIR", help="keep each history's folder, with its logs, in DIR")
@@ -180,7 +189,7 @@ def main():
     with concurrent.futures.ThreadPoolExecutor(args.jobs) as threads:
         if args.shrink:
             report = shrink(args, threads)
-            show(report, args.wardkeep)
+            show(report, args)
             sys.exit(bool(report["new"]))
         sys.exit(not play_all(args, threads))
 
