@@ -300,7 +300,7 @@ impl ReplicatedBuilder {
         self
     }
 
-    /// Declares all methods that are not in the descriptors idempotent. None of them may be client-streaming.
+    /// Declares all methods that are not in the descriptors [idempotent](Self::idempotent). None of them may be client-streaming.
     pub fn assume_idempotent(mut self) -> Self {
         self.methods.assume_idempotent = true;
         self

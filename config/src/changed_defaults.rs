@@ -19,7 +19,9 @@ pub fn of(settings: &Settings) -> Vec<String> {
 fn of_ward(ward: &WardEntry) -> Vec<&'static str> {
     let mut changes = Vec::new();
     if ward.user.is_some() {
-        changes.push("with `user`, it inherits only PATH, the locale and TZ; name others, as in env = { NAME = \"${NAME}\" }");
+        changes.push(
+            "with `user`, it inherits only PATH, the locale and TZ; give it others in `env` or `env_file`",
+        );
     }
     let Some(serve) = ward.serve.as_ref().filter(|_| !ward.is_only_watched()) else { return changes };
 

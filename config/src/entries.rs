@@ -136,7 +136,10 @@ fn ward(entry: &WardEntry) -> Result<Entry, String> {
     }
     for key in ["serve", "recycle"] {
         if let Value::Object(table) = &mut keys[key] {
-            table.retain(|_, value| ![Value::Null, json!(false), json!([])].contains(value));
+            let is_default = |name: &str, value: &Value| {
+                value.is_null() || *value == json!([]) || *value == json!(false) && name != "stop_first"
+            };
+            table.retain(|name, value| !is_default(name, value));
             keys[key] = if table.is_empty() { "true".into() } else { keys[key].to_string().into() };
         }
     }

@@ -228,7 +228,7 @@ mod tests {
         assert_eq!(command("rq worker -u $URL"), r#"["sh", "-c", "exec rq worker -u $URL"]"#);
         assert_eq!(command("A=1 rq worker"), r#"["sh", "-c", "exec env A=1 rq worker"]"#);
         assert_eq!(command("exec rq worker"), r#"["sh", "-c", "exec rq worker"]"#);
-        assert_eq!(command("cd src && rq worker"), r#"["sh", "-c", "cd src && rq worker"]"#);
+        assert_eq!(command("cd src && rq worker"), r#"["sh", "-c", "cd src && exec rq worker"]"#);
     }
 
     #[test]

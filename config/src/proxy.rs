@@ -136,7 +136,7 @@ pub struct ProxyFile {
     /// For `up`: the HTTP wards of its own file that its entrance serves.
     #[serde(skip)]
     pub own_http_wards: Vec<String>,
-    /// In `up`: the wards that the entrance serves, if there are several and nothing says which are public.
+    /// In `up`: the wards of its file that the entrance serves, if nothing says which are public.
     #[serde(skip)]
     pub unnamed_wards: Vec<String>,
     /// Where it keeps the directory, for a start without the supervisor.

@@ -154,7 +154,7 @@ impl Source {
         let serving = node.ward.iter().filter(|it| it.serve.is_some() && it.engine.is_none());
         let served =
             Vec::from_iter(serving.filter(|it| !it.is_http() || proxy.own_http_wards.contains(&it.name)));
-        if served.len() > 1 && proxy.services.is_empty() && !proxy.is_http() {
+        if proxy.services.is_empty() && !proxy.is_http() {
             proxy.unnamed_wards = served.iter().map(|it| it.name.clone()).collect();
         }
 

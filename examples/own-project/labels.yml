@@ -15,7 +15,7 @@ services:
     command: up --docker
     user: "0"
     restart: unless-stopped
-    ports: ["8000:8000", "127.0.0.1:7480:7480"]
+    ports: ["127.0.0.1:8000:8000", "127.0.0.1:7480:7480"]
     volumes: ["/var/run/docker.sock:/var/run/docker.sock", "wardkeep:/data"]
 
 volumes:

@@ -24,7 +24,7 @@ async fn main() -> Result<(), wardkeep_proto::Error> {
     }
     let own = if set("OWN").is_some() { children_of_its_own() } else { Vec::new() };
     let program = Program::new("sh").args(["-c".to_owned(), set("SCRIPT").unwrap_or_default()]);
-    let mut node = Node::builder("process").ward(Ward::process("program", program));
+    let mut node = Node::builder("process").restartable().ward(Ward::process("program", program));
     if let Some(supervisor) = set("SUPERVISOR") {
         node = node.supervisor(supervisor);
     }

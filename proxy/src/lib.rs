@@ -263,9 +263,13 @@ pub async fn run(
         channel = channel.joined_entrance();
     }
     let (stop, calls) = (CancellationToken::new(), directory.map(|_| Arc::<CopyCalls>::default()));
+    let public_ward = file.unnamed_wards.first().zip(own_member);
+    let public_ward =
+        public_ward.map(|(ward, node)| route::PublicWard { ward: ward.clone(), node: node.name.clone() });
     let standalone = Standalone {
         is_shared,
         entrance: is_entrance.then_some(attempt::Entrance { is_joined }),
+        public_ward: if bound.ip().is_loopback() { None } else { public_ward },
         has_tls: guard.is_some(),
         calls: calls.clone(),
         records: Some(records.clone()),

@@ -82,9 +82,13 @@ impl ErrorBuffer {
         if is_answer_of_reflection(error) {
             return tracing::debug!(error.id = error.id(), "reflection has no answer: {error}");
         }
-        error.log();
         let mut record = error.as_proto().clone();
         crate::secrets::hide_in_error(&mut record);
+        if record == *error.as_proto() {
+            error.log();
+        } else {
+            Error::from_proto(record.clone()).log();
+        }
         match &mut self.0.lock().destination {
             Destination::Queue(unsent) => unsent.add(&record, Instant::now()),
             Destination::Recorder(recorder) => recorder.write(&record),

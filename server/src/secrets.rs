@@ -64,6 +64,14 @@ pub fn add(name: &str, value: &str) {
     KNOWN.lock().add(name, value);
 }
 
+/// Notes a value that a stored release has, if its variable is one from a file.
+pub fn add_earlier(name: &str, value: &str) {
+    let mut known = KNOWN.lock();
+    if known.0.iter().any(|(_, shown)| *shown == format!("${{{name}}}")) {
+        known.add(name, value);
+    }
+}
+
 /// The text with `${NAME}` in place of each value.
 pub fn hidden(mut text: String) -> String {
     KNOWN.lock().hide(&mut text);

@@ -153,12 +153,7 @@ impl RunningAttempt {
 
     /// How long this attempt may take.
     fn limit(&self) -> Option<Duration> {
-        let plan = &self.call.method.plan;
-        if plan.repeatable() && !plan.is_sequential {
-            self.call.shared.settings.attempt_timeout
-        } else {
-            None
-        }
+        if self.call.method.plan.may_overlap() { self.call.shared.settings.attempt_timeout } else { None }
     }
 
     /// The span of an attempt. Names follow OpenTelemetry's conventions for RPC and gRFC A72.

@@ -295,7 +295,7 @@ impl RunningAttempts {
                 heard.push((number, &begun.attempt.link, end.outcome.as_ref()?));
             }
         }
-        if !self.call.method.plan.repeatable() && heard.iter().any(|(.., outcome)| outcome.is_unknown()) {
+        if !self.call.method.plan.may_overlap() && heard.iter().any(|(.., outcome)| outcome.is_unknown()) {
             // A refusal of another attempt must not hide that.
             return None;
         }

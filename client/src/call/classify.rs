@@ -22,7 +22,10 @@ use super::streaming::{reply_pause, unless_paused};
 use crate::{
     AttemptError, Cost,
     balance::InFlight,
-    call::{AttemptOutcome, PassThrough, Pushback, attempt::RunningAttempt, decompress::Compression, loss},
+    call::{
+        AttemptOutcome, PassThrough, Pushback, attempt::RunningAttempt, decompress::Compression, loss,
+        reply::error_within_message,
+    },
     connection::{BAD_FLAG, NOT_ONE, Peer, end, is_timeout, unended},
     policy::{Reading, service_config},
 };
@@ -97,7 +100,7 @@ impl RunningAttempt {
         }
         let mut body =
             PassThrough::new(read, body, framing, peer.clone(), call.context.clone(), call.allowed);
-        (body.expects_one, body.repeatable) = (call.method.plan.unary, call.method.plan.repeatable());
+        (body.expects_one, body.repeatable) = (call.method.plan.unary, call.method.plan.may_overlap());
         if call.method.streams_replies {
             body.frozen_at_start = self.link.until_frozen(self.patience_at_start());
         }
@@ -126,8 +129,9 @@ impl RunningAttempt {
             peer.cover(&mut head.headers);
         }
         let answer = (self.call.rules.equal > 1).then(|| joined(&read));
-        let frames = read.into_iter().map(Frame::data).chain([Frame::trailers(trailers)]);
-        let body = StreamBody::new(stream::iter(frames.map(Ok::<_, Status>)));
+        let end =
+            error_within_message(&framing, &trailers).map_or_else(|| Ok(Frame::trailers(trailers)), Err);
+        let body = StreamBody::new(stream::iter(read.into_iter().map(Frame::data).map(Ok).chain([end])));
         let reply = Response::from_parts(head, Body::new(body));
         self.settle(failure, pushback, reply, framing.complete, answer.unwrap_or_default())
     }

@@ -192,7 +192,8 @@ fn conclude(
     };
 
     // 7. If a member may have carried out a call that must not be repeated, the error says so.
-    let result = result.map_err(|error| if method.plan.repeatable() { error } else { error.for_sent_once() });
+    let result =
+        result.map_err(|error| if method.plan.may_overlap() { error } else { error.for_sent_once() });
     if let Some(observer) = &call.shared.settings.observer {
         let code = match &result {
             Ok(_) => running.delivered,

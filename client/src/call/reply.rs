@@ -108,7 +108,7 @@ impl PassThrough {
             Err(malformed) => return Err(self.failed(malformed)),
         }
         self.end();
-        Ok(())
+        error_within_message(&self.framing, trailers).map_or(Ok(()), Err)
     }
 
     /// Ends the reply with this error.
@@ -178,6 +178,11 @@ impl http_body::Body for PassThrough {
             },
         })
     }
+}
+
+/// The error of a reply that ends within a message. It has to be the body's error, because tonic ignores the trailers then.
+pub(super) fn error_within_message(framing: &Framing, trailers: &HeaderMap) -> Option<Status> {
+    if framing.is_whole() { None } else { Status::from_header_map(trailers) }
 }
 
 /// Converts any body into tonic's type.

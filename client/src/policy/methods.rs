@@ -54,6 +54,11 @@ impl Plan {
         self.once.is_none()
     }
 
+    /// Whether an attempt may start while an earlier one may still run.
+    pub(crate) fn may_overlap(&self) -> bool {
+        self.repeatable() && !self.is_sequential
+    }
+
     /// The plan for a call that a handler makes while it serves another.
     pub(crate) fn while_serving(self) -> Self {
         if self.has_default_policy { Self { policy: ReplicationPolicy::WHILE_SERVING, ..self } } else { self }
@@ -181,7 +186,8 @@ impl Methods {
             Scope::Method(path) => Some(path),
             _ => None,
         });
-        let declared = self.idempotent.iter().chain(in_config).map(String::as_str);
+        let whole_paths = self.patterns.iter().filter(|pattern| !pattern.contains('*'));
+        let declared = self.idempotent.iter().chain(in_config).chain(whole_paths).map(String::as_str);
         let declared = declared.filter(|path| path.split('/').nth(1) == Some(service));
         let known: BTreeSet<_> = self.shapes.of(service).map(|(path, _)| path).chain(declared).collect();
         known.into_iter().filter(|path| self.plan(path).repeatable()).map(str::to_owned).collect()
@@ -248,7 +254,8 @@ impl Methods {
             (None, None) if retry.is_some() => (Some(ReplicationPolicy::Single), None),
             (None, None) => (self.default, None),
         };
-        let has_own_policy = declared.is_some() || is_in_config || is_named && chosen.is_some();
+        let is_asked_to_overlap = chosen.is_some_and(|policy| policy != ReplicationPolicy::Single);
+        let has_own_policy = is_in_config || (declared.is_some() || is_named) && is_asked_to_overlap;
         let is_sequential = !is_safe && !has_own_policy;
         let chosen = if is_sequential { Some(ReplicationPolicy::Single) } else { chosen };
 
@@ -314,6 +321,22 @@ mod tests {
         assert_eq!(methods.repeatable("a.S"), ["/a.S/Get", "/a.S/Set"]);
         assert!(methods.repeatable("wardkeep.v1.Operator").contains(&SAFE.to_owned()));
         assert!(!methods.repeatable("wardkeep.v1.Stewardship").contains(&CLIENT_STREAM.to_owned()));
+    }
+
+    #[test]
+    fn attempts_of_an_idempotent_write_overlap_only_if_its_own_policy_says_so() {
+        let mut methods = known();
+        methods.default = Some(ReplicationPolicy::All(2));
+        assert!(methods.plan(SAFE).may_overlap());
+        assert!(methods.plan_for_wards(UNSAFE, Declared::Safe).may_overlap());
+        let write = methods.plan_for_wards(UNSAFE, Declared::Idempotent);
+        assert!(write.repeatable() && !write.may_overlap());
+
+        methods.idempotent.insert(UNSAFE.to_owned());
+        for (policy, overlaps) in [(ReplicationPolicy::Single, false), (ReplicationPolicy::All(2), true)] {
+            methods.policies.insert(UNSAFE.to_owned(), policy);
+            assert_eq!(methods.plan(UNSAFE).may_overlap(), overlaps);
+        }
     }
 
     #[test]

@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn other_users_may_look_but_not_change_anything() {
+    async fn other_users_may_only_find_services() {
         use tonic::Code::{Ok, PermissionDenied};
         let (own, stranger) = (Peer::User(0), Peer::User(geteuid().as_raw() + 1));
         for change in ["/wardkeep.v1.Operator/StopWard", "/wardkeep.v1.Stewardship/Attend", "/what/ever"] {
@@ -153,9 +153,8 @@ mod tests {
             assert_eq!(code(false, None, change).await, PermissionDenied);
             assert_eq!(code(true, Some(stranger), change).await, Ok);
         }
-        for look in
-            ["/wardkeep.v1.Operator/GetFleet", "/wardkeep.v1.Directory/Watch", "/grpc.health.v1.Health/Check"]
-        {
+        assert_eq!(code(false, Some(stranger), "/wardkeep.v1.Operator/GetFleet").await, PermissionDenied);
+        for look in ["/wardkeep.v1.Directory/Watch", "/grpc.health.v1.Health/Check"] {
             assert_eq!(code(false, Some(stranger), look).await, Ok, "{look}");
         }
     }

@@ -7,7 +7,7 @@ use wardkeep_proto::{
     date, timestamp,
     v1::{
         Deploy, DeployOutcome as Outcome, DeployRequest, DeployStage as Stage, DeployTarget, Event, Fleet,
-        ReleaseState, ServiceReleases, Trial, TrialOrder, UndoCheck, Ward,
+        ReleaseState, ServiceReleases, Trial, TrialOrder, UndoCheck, Ward, WardState,
     },
 };
 use wardkeep_report::{
@@ -462,8 +462,9 @@ fn note_copies_outside(deploy: &mut Deploy, fleet: &Fleet) {
     deploy.elsewhere.extend(new);
 }
 
-fn has_left(fleet: &Fleet, ward: &Ward) -> bool {
-    fleet.nodes.iter().any(|it| name_of(it) == ward.node && it.left)
+fn may_run(fleet: &Fleet, ward: &Ward) -> bool {
+    let has_left = fleet.nodes.iter().any(|it| name_of(it) == ward.node && it.left);
+    !has_left && ward.state() != WardState::Stopped
 }
 
 fn order_for(deploy: &Deploy, target: &DeployTarget, fleet: &Fleet) -> TrialOrder {
@@ -493,7 +494,7 @@ fn order_for(deploy: &Deploy, target: &DeployTarget, fleet: &Fleet) -> TrialOrde
         is_only_node: fleet
             .wards
             .iter()
-            .filter(|it| short_name(it) == target.ward && !has_left(fleet, it))
+            .filter(|it| short_name(it) == target.ward && may_run(fleet, it))
             .count()
             <= 1,
         stops_first: deploy.stops_first && !follows,

@@ -74,10 +74,15 @@ fn methods(ward: &Ward) -> impl Iterator<Item = &CallResults> {
     ward.results.iter().flat_map(|it| &it.methods)
 }
 
+fn fails_now(method: &CallResults) -> bool {
+    method.failing_since.is_some() || u64::from(method.failed_in_a_row) >= FAILURES
+}
+
 /// The paths of the methods of a service that fail now.
 pub(crate) fn failing_methods(service: &str, fleet: &Fleet) -> Vec<String> {
     let all = fleet.wards.iter().filter(|it| short_name(it) == service).flat_map(methods);
-    let failing = all.filter(|it| it.failing_since.is_some() || it.failed_in_a_row > 0);
+    let has_never_worked = |it: &CallResults| it.failures_total > 0 && it.failures_total == it.calls_total;
+    let failing = all.filter(|it| it.failed_in_a_row > 0 && fails_now(it) || has_never_worked(it));
     BTreeSet::from_iter(failing.map(|it| it.name.clone())).into_iter().collect()
 }
 
@@ -118,9 +123,7 @@ impl Watch {
             for method in methods(ward).filter(|it| !deploy.failed_before.contains(&it.name)) {
                 let before = self.at_start.get(&(ward.node.clone(), method.name.clone())).copied();
                 let Totals { answers, failures } = Totals::of(method).since(before.unwrap_or_default());
-                let fails_now =
-                    method.failing_since.is_some() || u64::from(method.failed_in_a_row) >= FAILURES;
-                if !fails_now || failures < FAILURES {
+                if !fails_now(method) || failures < FAILURES {
                     continue;
                 }
                 // It has worked with this release, so the cause is likely elsewhere. Only a canary could tell at no cost.
@@ -139,15 +142,15 @@ fn is_asked_for(deploy: &Deploy) -> bool {
 }
 
 fn crashes(deploy: &Deploy, fleet: &Fleet) -> Option<String> {
-    let keeps_ending = |ward: &Ward, restarts: u32| {
+    let keeps_ending = |ward: &&Ward| {
         let has_restarted =
-            ward.recent_restarts >= restarts && date(ward.started_at) > date(deploy.stage_since);
+            ward.recent_restarts >= RESTARTS && date(ward.started_at) > date(deploy.stage_since);
         has_restarted || ward.copies.as_ref().is_some_and(|it| it.keep_failing || it.cannot_start)
     };
-    let of_service = wards(&deploy.targets, deploy.to_release, fleet).find(|it| keeps_ending(it, RESTARTS));
     // A worker has no calls by which the earlier release could show that it does better.
     let followers = if is_asked_for(deploy) { &deploy.followers[..] } else { &[] };
-    let ward =
-        of_service.or_else(|| wards(followers, deploy.to_release, fleet).find(|it| keeps_ending(it, 1)))?;
+    let mut watched =
+        wards(&deploy.targets, deploy.to_release, fleet).chain(wards(followers, deploy.to_release, fleet));
+    let ward = watched.find(keeps_ending)?;
     Some(format!("the processes of {} keep failing", path(ward)))
 }

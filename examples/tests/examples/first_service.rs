@@ -19,7 +19,7 @@ fn the_guide_shows_the_files_of_the_example() {
     for file in FILES {
         let text = fs::read_to_string(root.join("examples/first-service").join(file)).unwrap();
         // The example is inside the repository. The reader's project is beside a clone of it.
-        let text = text.replace("path = \"../../", "path = \"../wardkeep/");
+        let text = text.replace("path = \"../../", "path = \"../wardkeep/").replace("\n[lints]\n", "");
         assert!(guide.contains(&format!("\n{text}```\n")), "the guide has another {file}");
     }
 }

@@ -101,6 +101,7 @@ pub(crate) async fn run(setup: Box<Setup>) -> Result<(), Error> {
         deploys: deploy::Deploys::new(),
         release_commands: deploy::ReleaseCommands::new(),
         scheduled_wards: Vec::new(),
+        is_finishing_work: false,
     };
     let ended = control.run(events).await;
     // If all threads of the runtime of the wards are blocked, the server may never end.

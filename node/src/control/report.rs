@@ -98,7 +98,7 @@ impl ControlLoop {
             slots: self.setup.host.view_slots(),
             groups: self.setup.leadership.groups.iter().map(wire::group_spec_message).collect(),
             highest_epoch,
-            draining: self.setup.draining.load(Relaxed),
+            draining: self.setup.draining.load(Relaxed) || self.is_finishing_work,
             history: self.setup.leadership.history.clone(),
             restartable: self.setup.restartable,
             at: Some(timestamp(Utc::now())),
@@ -150,7 +150,7 @@ impl ControlLoop {
         let Setup { snapshots, host, leadership, draining, .. } = &mut *self.setup;
         snapshots.publish_if_due(|| NodeSnapshot {
             wards: host.view(),
-            draining: draining.load(Relaxed),
+            draining: draining.load(Relaxed) || self.is_finishing_work,
             attending: self.welcomed,
             alone: leadership.is_own(),
             leaked_threads: host.leaked(),

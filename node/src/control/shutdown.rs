@@ -28,7 +28,10 @@ impl ControlLoop {
     pub(crate) async fn finish_accepted_work(&mut self) {
         let Some(what) = self.accepted_work() else { return };
         tracing::info!(node = %self.name(), "not stopping yet: {what} is running");
-        self.drain(true);
+        // The supervisor then sends no more work. Calls are still taken, because that work may make some.
+        self.is_finishing_work = true;
+        self.send(Up::DrainChange(v1::DrainChange { draining: true }));
+        self.publish();
 
         let limit =
             Instant::now() + LONGEST_WORK.max(self.setup.host.longest_grace().min(Duration::from_hours(24)));

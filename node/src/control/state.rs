@@ -215,6 +215,8 @@ pub(crate) struct ControlLoop {
     pub(crate) release_commands: super::deploy::ReleaseCommands,
     /// The wards that schedules of the supervisor start.
     pub(crate) scheduled_wards: Vec<String>,
+    /// It is about to stop, and waits for jobs or scheduled commands.
+    pub(crate) is_finishing_work: bool,
 }
 
 /// A configuration file that was read because of a command.

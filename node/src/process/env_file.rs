@@ -348,7 +348,11 @@ mod tests {
         let warnings = read(file.as_bytes()).unwrap().warnings;
         assert_eq!(
             Vec::from_iter(warnings.iter().filter_map(|warning| warning.split(',').next())),
-            ["f.env:6: PASSWORD: a $name in its value is not set", "f.env:7: URL: ${HOST} is not set"]
+            [
+                "f.env:2: B: `$$` is read as one `$`",
+                "f.env:6: PASSWORD: a $name in its value is not set",
+                "f.env:7: URL: ${HOST} is not set"
+            ]
         );
         assert_eq!(read("A=$NO\n".repeat(99).as_bytes()).unwrap().warnings.len(), MAX_WARNINGS);
     }

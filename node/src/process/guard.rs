@@ -282,12 +282,13 @@ impl Group {
     /// Sends a program its stop signal. Do not call it after the program was reaped: its PID may then belong to
     /// another process.
     pub(crate) fn send_stop_signal(&self, program: &Program) {
+        // First, so that a program that has got its signal gets no second one from the guard.
+        self.guard.state.lock().send('!', self.id);
         if program.stops_children {
             let _ = kill(self.id, program.stop_signal);
         } else {
             self.signal(program.stop_signal);
         }
-        self.guard.state.lock().send('!', self.id);
     }
 }
 

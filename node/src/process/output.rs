@@ -17,7 +17,7 @@ use tokio::{
     time::{Instant, sleep_until, timeout_at},
 };
 use wardkeep_proto::{sync::Mutex, text::clean, timestamp, v1};
-use wardkeep_server::upgrade;
+use wardkeep_server::{secrets::hidden, upgrade};
 
 use crate::{
     handover::ProcessState,
@@ -230,7 +230,7 @@ impl Lines<'_> {
         if self.pace.suppressed() == 0 {
             let Self { source, stream, .. } = self;
             tracing::info!(target: "ward", ward = %source.ward, incarnation = source.incarnation,
-                copy = (source.copy > 0).then_some(source.copy), stream = name(*stream), "{}", clean(&text));
+                copy = (source.copy > 0).then_some(source.copy), stream = name(*stream), "{}", clean(&hidden(text.clone())));
         }
         text.shrink_to_fit();
         self.tail.push(v1::OutputLine {

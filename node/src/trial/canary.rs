@@ -34,9 +34,13 @@ impl Tap {
             return self.is_session_of_candidate(request);
         }
         // A ward with one copy can keep state in memory without any affinity.
-        let needs_old_copy = |visit: &HttpRequest| {
-            visit.is_long_poll() || visit.has_session() && self.state.lock().are_sessions_in_memory
+        // Only the shadow finds that out, and it has seen no session outside of the safe paths.
+        let may_lack_session = |visit: &HttpRequest| {
+            !self.sides.old.record.rules.load().is_safe_path(visit.path())
+                || self.state.lock().are_sessions_in_memory
         };
+        let needs_old_copy =
+            |visit: &HttpRequest| visit.is_long_poll() || visit.has_session() && may_lack_session(visit);
         if self.sides.copies == 1 && visit.is_some_and(needs_old_copy) {
             return false;
         }

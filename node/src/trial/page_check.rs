@@ -15,7 +15,7 @@ use crate::{serving::Copies, ward::Rules};
 /// No further page is asked for after this time. Visitors have a broken release meanwhile.
 const ROUND_TIME: Duration = Duration::from_secs(10);
 
-/// A page that takes longer says nothing: the copy may be warming up, or busy with the calls that have waited for it.
+/// The copy may be warming up, or busy with the calls that have waited for it.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// A page has to fail so often in a row, with this pause between.
@@ -58,15 +58,27 @@ pub(crate) async fn working(copies: Arc<Copies>, pages: Vec<HttpRequest>) -> Vec
     working
 }
 
-/// Says which of the pages these copies keep failing with 5xx.
+/// How a page has failed. A release may remove or slow down any page but `/`.
+async fn failure(copies: &Arc<Copies>, page: &HttpRequest) -> Option<String> {
+    let is_home = page.path() == "/";
+    match ask(copies, page).await {
+        Some(status) if status.is_server_error() || is_home && status == StatusCode::NOT_FOUND => {
+            Some(status.to_string())
+        }
+        None if is_home => Some("no reply".to_owned()),
+        _ => None,
+    }
+}
+
+/// Says which of the pages these copies keep failing.
 pub(crate) async fn first_failure(copies: Arc<Copies>, pages: Vec<HttpRequest>) -> Option<String> {
     let end = Instant::now() + ROUND_TIME;
     for page in pages.iter().take_while(|_| Instant::now() < end) {
         for attempt in 1..=TRIES {
-            let Some(status) = ask(&copies, page).await.filter(StatusCode::is_server_error) else { break };
+            let Some(how) = failure(&copies, page).await else { break };
             if attempt == TRIES {
                 return Some(format!(
-                    "{} has worked before, and now gets {status}",
+                    "{} has worked before, and now gets {how}",
                     routes::display(&page.route())
                 ));
             }

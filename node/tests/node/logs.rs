@@ -74,7 +74,7 @@ async fn lines_have_their_stream_incarnation_and_time_and_survive_restarts() {
         assert!(first.iter().all(|line| line.incarnation == 1 && line.at.is_some()));
         assert_eq!(first.iter().map(|line| line.sequence).collect::<Vec<_>>(), [1, 2, 3, 4, 5]);
         let long = first.pop().unwrap();
-        assert_eq!((long.text.len(), long.cut), (4_096, true));
+        assert_eq!((long.text.len(), long.cut), (9_000, false));
         let on = |stream: OutputStream| {
             let of = |line: &&v1::OutputLine| line.stream() == stream;
             first.iter().filter(of).map(|line| line.text.as_str()).collect::<Vec<_>>()
@@ -233,18 +233,19 @@ async fn an_unfinished_line_is_available_after_a_moment_and_no_character_is_spli
     let dir = tempfile::tempdir().unwrap();
     let wait = "until test -e $D/go; do sleep 0.01; done";
     let script = format!(
-        "printf '%s\\303\\251 long\\n' $(head -c 4095 /dev/zero | tr '\\0' x); printf 'go on? caf\\303'; {wait}; \
+        "printf '%s\\303\\251 long\\n' $(head -c 49151 /dev/zero | tr '\\0' x); printf 'go on? caf\\303'; {wait}; \
          printf '\\251\\n'; printf 'x?'; until test -e $D/again; do sleep 0.01; done; echo; echo end; exec sleep 1000"
     );
     let ward = Ward::process("w", sh(&script).env("D", dir.path()));
     attended(ward, async |session| {
         let (lines, _) = until_line(session, "go on? caf").await;
-        assert_eq!((lines[0].text.as_str(), lines[0].cut), ("x".repeat(4_095).as_str(), true));
+        assert_eq!((lines[0].text.as_str(), lines[0].cut), ("x".repeat(49_151).as_str(), true));
+        assert_eq!((lines[1].text.as_str(), lines[1].cut), ("é long", false));
         std::fs::write(dir.path().join("go"), "").unwrap();
         until_line(session, "x?").await;
         std::fs::write(dir.path().join("again"), "").unwrap();
         let (lines, _) = until_line(session, "end").await;
-        let texts: Vec<_> = lines[1..].iter().map(|line| line.text.as_str()).collect();
+        let texts: Vec<_> = lines[2..].iter().map(|line| line.text.as_str()).collect();
         assert_eq!(texts, ["go on? caf", "é", "x?", "end"]);
     })
     .await;

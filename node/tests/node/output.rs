@@ -22,7 +22,7 @@ impl std::io::Write for Lines {
 }
 
 #[tokio::test]
-async fn what_a_program_prints_is_logged_line_by_line_and_long_lines_are_cut() {
+async fn what_a_program_prints_is_logged_line_by_line_and_long_lines_stay_whole() {
     let Some(()) = wardkeep_kit::own_process() else { return };
     let lines = Lines::default();
     let writer = lines.clone();
@@ -40,7 +40,7 @@ async fn what_a_program_prints_is_logged_line_by_line_and_long_lines_are_cut() {
             line("from stdout").contains("stream=\"stdout\"") && line("from stdout").contains("ward=prints")
         );
         assert!(line("from stderr").contains("stream=\"stderr\""));
-        assert!(line("000000").len() < 4_500);
+        line(&format!("{:09000}", 7));
         line("no newline");
     })
     .await;

@@ -147,7 +147,7 @@ pub(crate) async fn run(session: &Session, command: &ConfigCommand) -> Result<Ex
     outcomes.iter().flat_map(lines).for_each(|line| session.out.progress(&line));
     confirm(change, "apply the configuration of", &changing).await?;
     for (ward, nodes) in restarted_services(&fleet, &outcomes).into_iter().filter(|_| *trial) {
-        Box::pin(deploy::ward(session, ward, nodes, &change.reason)).await?;
+        Box::pin(deploy::ward(session, ward, nodes, change)).await?;
     }
     let operation = Operation::new("apply_config", "configuring", change);
     let exit = change::each(session, operation, &changing, async |i| {

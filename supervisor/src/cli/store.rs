@@ -167,6 +167,9 @@ impl Transfer<'_> {
             let secret = self.secret.as_ref().ok_or_else(|| StoreError::of(why))?;
             let authority = secret.open(&sealed).map_err(StoreError::of)?;
             let is_new = self.authority.create(&authority, SystemTime::now()).map_err(StoreError::of)?;
+            if is_new {
+                wardkeep_console::project::fleet::offer(&self.session.tls_dir);
+            }
             // The same one is there if an earlier import has failed at its very end.
             if is_new || *self.authority.read().map_err(StoreError::of)? == authority {
                 return Ok(());
@@ -180,7 +183,6 @@ impl Transfer<'_> {
         };
         let (rows, held) =
             stores.import(wardkeep_config::input::decoded(io::stdin()), restore, holds, self.progress)?;
-        wardkeep_console::project::fleet::offer(&self.session.tls_dir);
         let document = json!({ "schema": "wardkeep.store-import/v1", "rows": rows, "held": held });
         let mut text = format!("imported {}\n", count(rows, "row"));
         if let Some(Stopped { dir, epoch }) = moved {

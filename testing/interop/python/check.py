@@ -186,8 +186,8 @@ def check_reflection(peer):
     expect([m.name for m in service.methods], [m.name for m in generated.methods], "methods")
     for method, ours in zip(service.methods, generated.methods):
         expect(method.input_type.fields_by_name.keys(), ours.input_type.fields_by_name.keys(), method.name)
-        # 2 is IDEMPOTENT, which allows clients to replicate the call.
-        expect(method.GetOptions().idempotency_level, 2, f"idempotency_level of {method.name}")
+        # 1 is NO_SIDE_EFFECTS, which allows clients to replicate the call.
+        expect(method.GetOptions().idempotency_level, 1, f"idempotency_level of {method.name}")
 
 
 def check_well_formed(peer):

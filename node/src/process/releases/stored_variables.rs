@@ -1,6 +1,7 @@
 //! Stores the variables of releases apart from them. They hold secrets, and the folder of a project is no place for those.
 
 use prost::Message;
+use wardkeep_server::secrets;
 
 use super::{Releases, Stored};
 use crate::{
@@ -65,6 +66,9 @@ impl Stored {
                 Some(index) => known.remove(index).env,
                 None => Release::of(&program.resolved().unwrap_or_else(|_| program.clone())).take_variables(),
             };
+            for [name, value] in env.as_chunks().0 {
+                secrets::add_earlier(&String::from_utf8_lossy(name), &String::from_utf8_lossy(value));
+            }
             release.restore_variables(env, settings);
         }
     }

@@ -123,7 +123,7 @@ impl Pool {
             if leaving >= self.run.serve.copies.max(MAX_SILENT_COPIES) {
                 return;
             }
-            self.retire(index, self.run.spec.grace, self.run.patience(), false);
+            self.retire(index, self.run.spec.grace, self.run.time_for_last_calls(), false);
 
             let worker = &self.members[index].worker;
             let text = format!(

@@ -184,3 +184,26 @@ async fn on_thread<T: Send + 'static>(
     };
     timeout(limit, done).await?
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_spool_that_cannot_grow_reuses_what_has_been_read() {
+        let mut spool = Spool::default();
+        assert!(spool.push(&Bytes::from_static(b"0123456")).await);
+        spool.room = Room::Ring(7);
+        assert!(!spool.push(&Bytes::from_static(b"a")).await);
+        assert_eq!(spool.pop().await.unwrap().unwrap(), "0123456");
+
+        for text in ["abcde", "fghij", "klmnopq"] {
+            assert!(spool.push(&Bytes::from(text)).await);
+            let mut read = Vec::new();
+            while let Some(part) = spool.pop().await {
+                read.extend(part.unwrap());
+            }
+            assert_eq!(read, text.as_bytes());
+        }
+    }
+}

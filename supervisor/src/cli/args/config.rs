@@ -26,7 +26,7 @@ pub enum ConfigCommand {
         /// Also apply changes that lead to a release that a deploy has rejected
         #[arg(long)]
         force: bool,
-        /// If there is no memory for a second copy of a ward, stop the only one first
+        /// For a ward with `stop_first = false`: stop its only copy first if there is no memory for a second one
         #[arg(long)]
         stop_first: bool,
         /// Options of every change.

@@ -167,7 +167,7 @@ pub enum Command {
     /// Apply changed configuration files, and print their schemas
     #[command(subcommand)]
     Config(ConfigCommand),
-    /// Try a new release beside the old one, and roll it out if it is no worse
+    /// Roll out a new release, and go back if it is worse than the old one
     #[command(
         after_help = "The new release is what a restart would pick up: new files, a moved link, an edited node \
         file. It first gets shadowed calls, then a small share of real calls as a canary, node by node.\n\

@@ -105,7 +105,7 @@ pub struct WardRestart {
     /// Start the release in the files even if a deploy has rejected it
     #[arg(long)]
     pub force: bool,
-    /// If there is no memory for a second copy, stop the only one first. Calls wait meanwhile
+    /// For a ward with `stop_first = false`: stop its only copy first if there is no memory for a second one
     #[arg(long)]
     pub stop_first: bool,
 }

@@ -131,15 +131,14 @@ pub(crate) async fn ward(
     session: &Session,
     ward: &str,
     nodes: Vec<String>,
-    reason: &str,
+    change: &crate::cli::args::Change,
 ) -> Result<(), Failure> {
     let request = DeployRequest {
         ward: ward.to_owned(),
         nodes,
-        reason: reason.to_owned(),
+        reason: change.reason.clone(),
         actor: actor(),
-        // The other command has been confirmed.
-        accept_no_undo: true,
+        accept_no_undo: change.yes,
         ..Default::default()
     };
     let deploy = follow(session, &watch::Sender::new(start(session, request).await?)).await?;

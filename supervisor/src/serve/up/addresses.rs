@@ -59,7 +59,7 @@ pub(super) fn with_remedy(error: ServeError, keys: &str) -> ServeError {
 pub(super) fn check_public(proxy: &ProxyFile, listen: Option<&String>) -> Result<(), String> {
     let Some(listen) = listen.or(proxy.listen.as_ref()) else { return Ok(()) };
     let host = listen.trim_start_matches("http://").rsplit_once(':').map_or("", |(host, _)| host);
-    if proxy.unnamed_wards.is_empty() || wardkeep_server::web_port::is_loopback(host) {
+    if proxy.unnamed_wards.len() <= 1 || wardkeep_server::web_port::is_loopback(host) {
         return Ok(());
     }
     Err(format!(

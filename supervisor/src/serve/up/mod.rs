@@ -69,7 +69,7 @@ pub fn up(
     Box::pin(async move {
         let compose = match (args.docker, args.check) {
             (false, _) => None,
-            (true, false) => Some(Compose::open().await.map_err(ServeError::Usage)?),
+            (true, false) => Some(docker::open().await.map_err(ServeError::Usage)?),
             (true, true) => Some(Compose::read().await.map_err(ServeError::Usage)?),
         };
         let working_folder = handover::working_folder();

@@ -29,7 +29,7 @@ async fn status_says_why_a_program_is_never_ready() {
 }
 
 #[tokio::test]
-async fn a_copy_that_answers_wrongly_is_named_and_idempotent_calls_go_to_another() {
+async fn a_copy_that_answers_wrongly_is_named_and_safe_calls_go_to_another() {
     with_lab(async |lab| {
         let set = lab.site.path("work.bin");
         let mut protoc = tokio::process::Command::new(&lab.python);

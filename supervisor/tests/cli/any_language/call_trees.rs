@@ -35,7 +35,7 @@ impl Lab {
     /// The ward of a tier. `variables` follow others in `env`.
     fn tier(&self, tier: &str, variables: &str, keys: &str) -> String {
         format!(
-            "[[ward]]\nname = {tier:?}\ndir = {SHOP:?}\ncommand = [{:?}, '-B', 'shop.py', {tier:?}]\nserve = true\n\
+            "[[ward]]\nname = {tier:?}\ndir = {SHOP:?}\ncommand = [{:?}, '-B', 'shop.py', {tier:?}]\nserve.stop_first = false\n\
              env = {{ FAULTS = {:?}{variables} }}\n{keys}\n",
             self.python,
             self.site.dir.path()

@@ -40,7 +40,7 @@ impl Lab {
     fn describe_thumbs(&self, node: &str, keys: &str) {
         let (python, dir) = (&self.python, self.site.path("current"));
         let ward = format!(
-            "name = 'thumbs'\ndir = {dir:?}\ncommand = [{python:?}, '-B', 'thumbs.py']\nserve = true"
+            "name = 'thumbs'\ndir = {dir:?}\ncommand = [{python:?}, '-B', 'thumbs.py']\nserve.stop_first = false"
         );
         self.site.write(node, &format!("name = {node:?}\n[[ward]]\n{ward}\n{keys}"));
     }
@@ -237,12 +237,9 @@ async fn a_watch_goes_back_when_the_service_fails_and_status_names_a_deploy_with
         let node = lab.thumbs("n").await;
         lab.release("v2", "writes-fail 1");
         let deploy = format!("{DEPLOY} --allow-unproven --within 1s");
-        lab.ok(&format!("{deploy} --watch 10m --detach")).await;
-        while lab.reaches(DeployStage::Roll, None).await.watch_until.is_none() {
-            sleep(Duration::from_millis(50)).await;
-        }
+        lab.ends(&deploy, 0, &["It is watched until"]).await;
         let load = Load::on(&[&node], "Save");
-        assert!(lab.reaches(DeployStage::End, None).await.why.starts_with("after the roll"));
+        lab.shows("events", "the earlier release runs again").await;
         assert_eq!(node.thumb("Save").await, "v1");
         let view = lab.site.view().await;
         let has = |ward: &v1::Ward, what: fn(&v1::CallResults) -> bool| {
@@ -256,7 +253,7 @@ async fn a_watch_goes_back_when_the_service_fails_and_status_names_a_deploy_with
         .await;
         drop(load);
 
-        lab.ends(&deploy, 0, &["deployed without proof"]).await;
+        lab.ends(&format!("{deploy} --watch 0s"), 0, &["deployed without proof"]).await;
         let _load = Load::on(&[&node], "Save");
         view.ward("n", "thumbs", is_failing).await;
         lab.ends("status", 1, &["release 2 was deployed", "to go back: wardkeep deploy thumbs --undo"]).await;

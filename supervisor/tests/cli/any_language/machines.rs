@@ -92,3 +92,24 @@ async fn a_machine_restarts_without_the_supervisor_and_keeps_its_rules_and_its_s
     })
     .await;
 }
+
+#[tokio::test]
+async fn another_project_neither_joins_a_fleet_nor_takes_its_authority() {
+    with_two_folders(async |shop, blog| {
+        let (mut up, _, join) = start_first(shop, &shop.ward("unix:{socket}", "serve = true")).await;
+        let file = format!(
+            "listen = '127.0.0.1:0'\n{}[supervisor]\nlisten = {:?}",
+            blog.ward("unix:{socket}", "serve = true"),
+            blog.site.address
+        );
+        blog.site.write("wardkeep.toml", &file);
+        let (code, text) = blog.run(&format!("up {join}")).await;
+        assert!(code != 0 && text.contains("the token is for the project \"shop\""), "{text}");
+
+        tokio::join!(shop.ok("down"), up.ended());
+        let mut beside = blog.command("up --listen 127.0.0.1:0");
+        beside.env("WARDKEEP_TLS_DIR", shop.site.path("tls"));
+        Process::start(beside.stderr(Stdio::piped())).err.says("so this one runs alone").await;
+    })
+    .await;
+}

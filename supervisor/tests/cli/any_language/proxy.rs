@@ -21,7 +21,21 @@ pub(super) async fn http(address: &str, line: &str, headers: &str, body: &str) -
 }
 
 #[tokio::test]
-async fn idempotent_calls_are_hedged_and_the_losers_handler_is_cancelled() {
+async fn a_slow_idempotent_write_gets_no_second_attempt() {
+    with_lab(async |lab| {
+        for node in ["a", "b"] {
+            lab.node(node, WORKER, "serve = { workers = 4 }\nidempotent = ['*/Once']").await;
+        }
+        let (mut process, proxy) = lab.proxy(&["--policy", "all"]).await;
+        process.err.says("test.Work: idempotent methods: Do, Once").await;
+        proxy.call("Once", &format!("note {} a 1", lab.site.path("written"))).await.unwrap();
+        assert_eq!(lab.site.lines("written").len(), 1);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn safe_calls_are_hedged_and_the_losers_handler_is_cancelled() {
     with_lab(async |lab| {
         for node in ["a", "b"] {
             lab.node(node, WORKER, "serve = { workers = 4 }").await;

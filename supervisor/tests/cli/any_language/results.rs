@@ -3,7 +3,7 @@
 use super::*;
 
 const ONE_THREAD: &str = "one_thread.py {socket}";
-const ITS_SERVICE: &str = "serve = { services = ['test.Work'] }";
+const ITS_SERVICE: &str = "serve = { services = ['test.Work'], stop_first = false }";
 
 /// Longer than a frozen copy is left alone, with the time that its checks take.
 const LONG: Duration = Duration::from_secs(15);

@@ -32,7 +32,10 @@ impl Folder {
     pub(super) fn write(&self, keys: &str) {
         self.site.write(
             "wardkeep.toml",
-            &format!("listen = '127.0.0.1:0'\n{keys}\n[supervisor]\nlisten = {:?}", self.site.address),
+            &format!(
+                "listen = '127.0.0.1:0'\n{keys}\n[supervisor]\nproject = 'shop'\nlisten = {:?}",
+                self.site.address
+            ),
         );
     }
 

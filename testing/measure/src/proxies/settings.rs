@@ -79,9 +79,8 @@ fn port(address: &str) -> Result<u16> {
 
 /// The servers have no reflection, so the file says what may be repeated.
 fn ours(setup: &Setup<'_>, address: &str) -> String {
-    let methods =
-        [METHOD, SLOW_METHOD].map(|path| format!("[[method]]\nname = '{}'\nidempotent = true\n", &path[1..]));
-    format!("listen = '{address}'\nmembers = {:?}\n{}", setup.members, methods.concat())
+    let methods = [METHOD, SLOW_METHOD].map(|path| &path[1..]);
+    format!("listen = '{address}'\nmembers = {:?}\nsafe = {methods:?}\n", setup.members)
 }
 
 fn envoy(setup: &Setup<'_>, address: &str, hedges: bool) -> Result<String> {

@@ -160,7 +160,7 @@ pub(super) struct Setup<'a> {
 /// wardkeep's client, with its default policy unless one is given.
 pub(super) fn client(addresses: &[String], policy: Option<ReplicationPolicy>) -> Result<Caller> {
     let members = addresses.iter().map(|it| Member::new(it, format!("http://{it}")));
-    let mut builder = Replicated::builder().members(members).assume_idempotent();
+    let mut builder = Replicated::builder().members(members).safe_patterns(["*".to_owned()]);
     if let Some(policy) = policy {
         builder = builder.policy(policy);
     }

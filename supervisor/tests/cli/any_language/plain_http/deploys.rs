@@ -42,7 +42,7 @@ pub(super) async fn with_visitor<T>(mut visit: impl AsyncFnMut(), test: impl Fut
 #[tokio::test]
 async fn a_site_without_traffic_ships_what_has_changed_and_nothing_that_is_broken() {
     with_folder(async |folder| {
-        folder.write(&folder.web_ward("web", "probe = { http = '/pid' }"));
+        folder.write(&folder.overlapping_ward("web", "probe = { http = '/pid' }\nsafe = ['/shop']"));
         let (_up, web) = folder.up_web("", 1).await;
         folder.deploys("", "--within 1s --accept-changes", 8, &["not proven"]).await;
 
@@ -97,7 +97,7 @@ async fn pages_get_their_scripts_through_a_deploy_of_two_nodes_and_for_a_while_a
 #[tokio::test]
 async fn a_trial_takes_no_message_and_no_session_from_a_user() {
     with_folder(async |folder| {
-        folder.write(&folder.web_ward("web", ""));
+        folder.write(&folder.overlapping_ward("web", "safe = ['/shop', '/notes']"));
         let (_up, web) = folder.up_web("", 1).await;
         web.ok("GET /shop").await;
         let entered = web.ask("POST /enter").await;
@@ -132,7 +132,7 @@ async fn a_trial_takes_no_message_and_no_session_from_a_user() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_between_a_page_and_its_shadow_is_no_change() {
     with_folder(async |folder| {
-        folder.write(&folder.web_ward("web", ""));
+        folder.write(&folder.overlapping_ward("web", "safe = ['/shop', '/notes']"));
         let (_up, web) = folder.up_web("", 1).await;
         web.ok("POST /note?orders").await;
         let visit = async || {
@@ -147,7 +147,7 @@ async fn a_write_between_a_page_and_its_shadow_is_no_change() {
 #[tokio::test]
 async fn a_broken_copy_is_avoided_also_if_all_copies_run_a_rejected_release() {
     with_folder(async |folder| {
-        folder.write(&folder.web_ward("web", "copies = 2"));
+        folder.write(&folder.web_ward("web", "copies = 2\nsafe = ['/shop']"));
         let (up, web) = folder.up_web("", 2).await;
         web.view().await;
         folder.deploys("scriptless", "", 1, &[]).await;

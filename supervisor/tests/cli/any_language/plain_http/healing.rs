@@ -74,7 +74,7 @@ async fn safe_requests_are_hedged_and_repeated_and_others_are_sent_once() {
 #[tokio::test]
 async fn restarts_and_deploys_lose_no_request_and_reports_have_no_contents() {
     with_folder(async |folder| {
-        folder.write(&folder.web_ward("web", "copies = 2\ngrace = '2s'"));
+        folder.write(&folder.web_ward("web", "copies = 2\ngrace = '2s'\nsafe = ['/users/*']"));
         let (_up, web) = folder.up_web("", 2).await;
         under_load(&web, async {
             let upgrade = "GET /echo HTTP/1.1\nHost: a\nConnection: Upgrade\nUpgrade: websocket\n\n";

@@ -14,6 +14,7 @@ mod routes;
 mod sessions;
 mod shortages;
 mod slow_visitors;
+mod tokens;
 mod truth;
 mod upgrades;
 
@@ -104,6 +105,11 @@ impl Folder {
     fn web_ward(&self, name: &str, keys: &str) -> String {
         let command = format!("{} -B web.py", self.python);
         format!("[[ward]]\nname = '{name}'\ncommand = '{command}'\nserve = {{ protocol = 'http' }}\n{keys}\n")
+    }
+
+    /// The same for a program whose only copy may run twice.
+    fn overlapping_ward(&self, name: &str, keys: &str) -> String {
+        self.web_ward(name, keys).replacen("'http'", "'http', stop_first = false", 1)
     }
 
     /// Starts `up`, and waits until so many copies are ready.

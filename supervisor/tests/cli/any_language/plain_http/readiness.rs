@@ -8,7 +8,7 @@ use super::{healing::under_load, *};
 async fn an_open_port_is_not_ready_and_a_program_that_cannot_run_twice_is_stopped_first() {
     with_folder(async |folder| {
         folder.site.write("flaw", "locks");
-        folder.write(&folder.web_ward("web", ""));
+        folder.write(&folder.overlapping_ward("web", ""));
         let (_up, web) = folder.up_web("", 1).await;
         let old = web.ok("GET /pid").await;
 
@@ -16,11 +16,11 @@ async fn an_open_port_is_not_ready_and_a_program_that_cannot_run_twice_is_stoppe
             folder.site.write("flaw", "import");
             let (code, text) = folder.run("ward restart web -y").await;
             assert!(code == 1 && text.contains("No module named"), "{text}");
-            assert!(text.contains("`stop_first = true`"), "{text}");
+            assert!(text.contains("remove `stop_first = false`"), "{text}");
             assert_eq!(web.ok("GET /pid").await, old);
 
             folder.site.write("flaw", "locks");
-            folder.write(&folder.web_ward("web", "").replace("'http'", "'http', stop_first = true"));
+            folder.write(&folder.web_ward("web", ""));
             folder.ok("config apply -y").await;
             let new = web.ok("GET /pid").await;
             assert_ne!(new, old);

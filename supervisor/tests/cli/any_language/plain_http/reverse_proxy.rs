@@ -70,7 +70,8 @@ async fn the_entrance_leads_to_its_own_wards_and_the_way_out_to_all() {
             assert!(code == 2 && text.contains(remedy) && text.lines().count() == 1, "{text}");
         }
         let wards = [("shop", "hosts = ['shop.test']"), ("docs", "hosts = ['*.docs.test']"), ("stock", "")];
-        folder.write(&wards.map(|(name, keys)| folder.web_ward(name, keys)).concat());
+        let wards = wards.map(|(name, keys)| folder.web_ward(name, keys)).concat();
+        folder.write(&format!("{wards}[proxy]\ntrusted_proxies = []"));
         let (_up, web) = folder.up_web("", 3).await;
         let pid = async |host: &str| web.ask_with("GET /pid", &format!("Host: {host}\n")).await;
         assert_ne!(pid("shop.test:80").await.body, pid("a.docs.test").await.body);
@@ -86,8 +87,8 @@ async fn the_entrance_leads_to_its_own_wards_and_the_way_out_to_all() {
         assert_eq!(web.ask("GET /ask?shop.test").await.status, 421);
         folder.shows("graph", "└ stock").await;
 
-        // A proxy of its own, which believes the web server in front of it.
-        let mut command = folder.command("proxy --protocol http --listen 127.0.0.1:0 --trusted-proxy 127.0.0.0/8");
+        // A proxy of its own, which believes a web server on its machine.
+        let mut command = folder.command("proxy --protocol http --listen 127.0.0.1:0");
         command.args(["--service", "stock", "--directory", &folder.site.uri()]);
         let mut proxy = Process::start(command.stderr(Stdio::piped()));
         let behind = Web(proxy.err.word_after("serving HTTP on ").await);

@@ -52,7 +52,7 @@ impl Folder {
         self.site.write("start.sh", &script);
         self.site.write("meminfo", "MemTotal: 1048576 kB\nMemAvailable:  500000 kB\n");
         self.write(&format!(
-            "[[ward]]\nname = 'web'\ncommand = 'sh start.sh'\nserve = {{ protocol = 'http' }}\n{keys}\n"
+            "[[ward]]\nname = 'web'\ncommand = 'sh start.sh'\nserve = {{ protocol = 'http', stop_first = false }}\n{keys}\n"
         ));
 
         let mount = "mount --bind meminfo /proc/meminfo && exec \"$@\"";
@@ -127,7 +127,7 @@ async fn the_only_copy_is_stopped_first_only_with_the_flag_that_the_refusal_name
 async fn with_memory_to_spare_a_new_copy_starts_beside_the_old_one_and_is_the_first_to_be_killed_for_a_while()
 {
     with_folder(async |folder| {
-        folder.write(&folder.web_ward("web", ""));
+        folder.write(&folder.overlapping_ward("web", ""));
         let (_up, web) = folder.up_web("", 1).await;
         let score = |pid: &str| {
             fs::read_to_string(format!("/proc/{pid}/oom_score_adj")).unwrap().trim().parse::<i32>().unwrap()
@@ -155,7 +155,7 @@ async fn with_memory_to_spare_a_new_copy_starts_beside_the_old_one_and_is_the_fi
 async fn callers_that_use_up_the_open_files_are_named_and_keep_nothing_from_being_restarted() {
     with_folder(async |folder| {
         let db = "[[ward]]\nname = 'db'\ncommand = 'sleep 1000'\nprobe = { command = ['true'], interval = '100ms' }\n";
-        folder.write(&[folder.web_ward("web", ""), db.to_owned()].concat());
+        folder.write(&[folder.overlapping_ward("web", ""), db.to_owned()].concat());
         let (_up, web) = folder.up_behind(&["sh", "-c", "ulimit -n 256 && exec \"$@\""], 1).await;
         folder.site.write("slow", "");
         let mut callers = Vec::new();

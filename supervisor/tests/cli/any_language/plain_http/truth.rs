@@ -179,13 +179,15 @@ async fn each_program_gets_its_whole_grace_at_a_shutdown() {
 #[tokio::test]
 async fn a_deploy_names_the_routes_that_it_has_skipped() {
     with_folder(async |folder| {
-        folder.write(&folder.web_ward("app", ""));
+        folder.write(&folder.overlapping_ward("app", "safe = ['/shop']"));
         let (_up, web) = folder.up_web("", 1).await;
+        web.ok("GET /pid").await;
         web.ok("GET /shop").await;
         web.ok("GET /save?2.1").await;
         let poll = async || _ = web.ask("GET /shop?timeout=1").await;
         let report = with_visitor(poll, folder.ok("deploy app -y --expect-change *:@latency")).await;
         assert!(report.contains("those of long polls: GET /save, GET /shop."), "{report}");
+        assert!(report.contains("safe = [\"/pid\"]"), "{report}");
     })
     .await;
 }

@@ -246,7 +246,7 @@ async fn a_proxy_hands_over_at_sigusr2_and_systemd_still_hears_from_it() {
 async fn an_upgrade_is_refused_until_the_migration_of_a_stopped_deploy_has_ended() {
     with_folder(async |folder| {
         let script = "echo begun >>steps; until [ -e go ]; do sleep 0.05; done; echo ended >>steps";
-        folder.write(&folder.web_ward("app", &format!("release_command = ['sh', '-c', '{script}']")));
+        folder.write(&folder.overlapping_ward("app", &format!("release_command = ['sh', '-c', '{script}']")));
         let _up = folder.up_web("", 1).await;
         folder.ok("deploy app -y --detach").await;
         until(|| fs::exists(folder.site.path("steps")).unwrap()).await;

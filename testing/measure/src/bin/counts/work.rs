@@ -139,7 +139,7 @@ fn calls_to_ward() -> Done {
     let mut hosting = JoinSet::new();
     hosting.spawn(node.run_until(async { drop(stopped.await) }));
     runtime.block_on(handle.ready());
-    repeat_call(&runtime, Replicated::builder().assume_idempotent().members([member]).build()?)?;
+    repeat_call(&runtime, Replicated::builder().safe_patterns(["*".to_owned()]).members([member]).build()?)?;
     drop(stop);
     Ok(runtime.block_on(hosting.join_all()).into_iter().collect::<Result<(), _>>()?)
 }

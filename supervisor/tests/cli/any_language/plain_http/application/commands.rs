@@ -69,6 +69,34 @@ async fn a_schedule_starts_its_ward_without_overlap_in_the_live_release_and_a_fa
 }
 
 #[tokio::test]
+async fn down_lets_a_scheduled_command_finish_and_call_the_site() {
+    with_folder(async |folder| {
+        let script = r#"
+import os, pathlib, time, urllib.request
+pathlib.Path("../begun").touch()
+while not os.path.exists("../go"): time.sleep(0.05)
+request = urllib.request.Request(f"http://{os.environ['WARDKEEP_PROXY']}/release", b"", {"Host": "web"})
+pathlib.Path("../finished").write_bytes(urllib.request.urlopen(request).read())"#;
+        let report = folder.in_release(
+            "report",
+            &format!("[{:?}, '-c', {script:?}]", folder.python),
+            "grace = '10ms'",
+        );
+        let schedule = "[[supervisor.schedule]]\nname = 'often'\nward = 'report'\ncron = '* * * * * *'\n";
+        let (mut up, _web) = folder.first_up(&[folder.site_ward(""), report, schedule.to_owned()], 1).await;
+        until(|| fs::exists(folder.site.path("begun")).unwrap()).await;
+
+        let finish = async {
+            folder.shows("status -o json", "a scheduled command").await;
+            folder.site.write("go", "");
+        };
+        tokio::join!(folder.ok("down"), finish, up.ended());
+        assert_eq!(folder.site.lines("finished"), ["1"]);
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn a_procfile_serves_after_two_commands_and_the_logs_of_all_wards_are_merged() {
     with_folder(async |folder| {
         fs::remove_file(folder.site.path("wardkeep.toml")).unwrap();
@@ -84,7 +112,7 @@ async fn a_procfile_serves_after_two_commands_and_the_logs_of_all_wards_are_merg
         assert!(!written.contains("first-secret"), "{written}");
         folder.write(&written);
 
-        let (mut up, web) = folder.up_web("", 3).await;
+        let (mut up, web) = folder.up_web("", 2).await;
         assert_eq!(web.ok("POST /MODE").await, "live");
         assert_eq!(folder.runs("worker", &["1"]).await[0].password, "first-secret");
         let logs = folder.shows("logs", "worker has started").await;

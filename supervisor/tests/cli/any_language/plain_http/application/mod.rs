@@ -1,6 +1,7 @@
 //! A whole application: a site, its workers, its secrets and its scheduled commands. `.ci/run application` has a real one.
 
 mod commands;
+mod only_copy;
 mod secrets;
 mod workers;
 
@@ -46,7 +47,7 @@ impl Folder {
     }
 
     fn site_ward(&self, keys: &str) -> String {
-        let keys = format!("serve = {{ protocol = 'http' }}\n{keys}");
+        let keys = format!("serve = {{ protocol = 'http', stop_first = false }}\n{keys}");
         self.in_release("web", &format!("'{} -B app.py'", self.python), &keys)
     }
 

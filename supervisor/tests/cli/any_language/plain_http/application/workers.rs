@@ -74,7 +74,11 @@ async fn a_worker_that_crashes_fails_the_deploy_and_no_worker_gets_a_release_tha
         folder.release("4", &[]);
         let crash = async {
             folder.shows("status", "is watched until").await;
-            folder.crash("mail").await;
+            // One crash may be an accident.
+            for _ in 0..2 {
+                folder.runs("mail", &["4", "4"]).await;
+                folder.crash("mail").await;
+            }
         };
         let ((exit, report), ()) = tokio::join!(folder.deploy(&web, "--watch 2m"), crash);
         assert!(exit == 1 && report.contains("after the rollout"), "{report}");
