@@ -56,8 +56,12 @@ impl ServiceEngine {
     /// A container that has the settings of the service.
     fn model(&self) -> Result<Known, String> {
         let service = self.service.borrow().clone();
-        let mut running =
-            service.containers.iter().filter(|it| it.role == Role::Member && it.state.is_wanted());
+        let is_being_replaced =
+            |id: &String| service.containers.iter().any(|it| it.role == Role::Successor(id.clone()));
+        let mut running = service
+            .containers
+            .iter()
+            .filter(|it| it.role == Role::Member && (it.state.is_wanted() || is_being_replaced(&it.id)));
         running
             .find_map(|it| self.compose.known(&it.id))
             .ok_or_else(|| "none of its containers runs; start them with compose".to_owned())
@@ -76,14 +80,16 @@ impl Compose {
 
     async fn change(&self, container: &Known, change: Change) -> Result<(), Error> {
         let id = container.id();
-        let renews =
-            self.project.lock().role(container) == Role::Member && !matches!(change, Change::Replace(_));
+        let renews = self.project.lock().role(container) == Role::Member
+            && !matches!(change, Change::Replace(_) | Change::StopFor(_));
         let changed = match change {
             Change::Start => unless_absent(self.patient(container).start_container(id, None).await),
             Change::Restart => unless_absent(self.restart(container).await),
             Change::Remove => self.remove(container).await,
             Change::Replace(image) => self.start_successor(container, &image).await,
             Change::StopAndReplace(image) => self.stop_and_replace(container, &image).await,
+            Change::StopFor(image) => self.stop_for_successor(container, &image).await.map(drop),
+            Change::Resume => self.restart_if_not_replaced(|old| old.id() == id).await,
         };
         let inspected = self.inspect(id).await;
         if let Some(service) = container.service().filter(|_| renews && changed.is_ok()) {
@@ -100,9 +106,21 @@ impl Compose {
     }
 
     /// The successor exists before the old one stops. So after a crash of ours, [`Self::clean_up`] knows who has stopped that.
-    async fn stop_and_replace(&self, old: &Known, image: &str) -> Result<(), Error> {
-        let successor = self.create_successor(old, image).await?;
+    async fn stop_for_successor(&self, old: &Known, image: &str) -> Result<String, Error> {
+        let is_waiting = |it: &&Known| {
+            it.label(REPLACES) == Some(old.id()) && it.state() == State::Created && it.image() == image
+        };
+        let waiting = self.project.lock().containers.values().find(is_waiting).map(|it| it.id().to_owned());
+        let successor = match waiting {
+            Some(id) => id,
+            None => self.create_successor(old, image).await?,
+        };
         unless_absent(self.patient(old).stop_container(old.id(), None).await)?;
+        Ok(successor)
+    }
+
+    async fn stop_and_replace(&self, old: &Known, image: &str) -> Result<(), Error> {
+        let successor = self.stop_for_successor(old, image).await?;
         if let Err(error) = self.start_or_remove(&successor).await {
             self.patient(old).start_container(old.id(), None).await?;
             return Err(error);
@@ -174,7 +192,7 @@ impl Compose {
 
     /// Removes the containers that an earlier process was about to remove. Its candidates may take long to stop, so they are only noted.
     pub(super) async fn clean_up(&self) -> Result<(), Error> {
-        Box::pin(self.restart_if_not_replaced()).await?;
+        Box::pin(self.restart_if_not_replaced(|_| true)).await?;
         let left = {
             let mut project = self.project.lock();
             project.left_candidates =
@@ -190,8 +208,8 @@ impl Compose {
         self.rename_successors().await
     }
 
-    /// Starts the containers again that an earlier process has stopped for a successor which has never run.
-    async fn restart_if_not_replaced(&self) -> Result<(), Error> {
+    /// Starts the containers again that were stopped for a successor which has never run.
+    async fn restart_if_not_replaced(&self, is_meant: impl Fn(&Known) -> bool) -> Result<(), Error> {
         let waiting =
             {
                 let project = self.project.lock();
@@ -200,7 +218,7 @@ impl Compose {
                     Some((it.clone(), project.containers.get(it.label(REPLACES)?)?.clone()))
                 }))
             };
-        for (successor, old) in waiting {
+        for (successor, old) in waiting.into_iter().filter(|(_, old)| is_meant(old)) {
             // The engine may still be stopping it.
             if old.state() != State::Running {
                 unless_absent(self.patient(&old).restart_container(old.id(), None).await)?;
@@ -308,9 +326,9 @@ impl Engine for ServiceEngine {
         Box::pin(async move {
             let Some(container) = container else { return Ok(()) };
             let verb = match change {
-                Change::Start => "start",
+                Change::Start | Change::Resume => "start",
                 Change::Restart => "restart",
-                Change::Replace(_) | Change::StopAndReplace(_) => "replace",
+                Change::Replace(_) | Change::StopAndReplace(_) | Change::StopFor(_) => "replace",
                 Change::Remove => "remove",
             };
             let changed = compose.change(&container, change).await;

@@ -69,6 +69,10 @@ pub enum Change {
     Replace(String),
     /// Stop it, start a successor with this image, and remove it. The two never run at the same time.
     StopAndReplace(String),
+    /// The first half of that, for a migration: make the successor, and stop it. [`Self::StopAndReplace`] or [`Self::Resume`] follows.
+    StopFor(String),
+    /// Start it again, and remove the successor that has never run.
+    Resume,
     /// Stop and remove it, but not its volumes. Its successor gets its name.
     Remove,
 }

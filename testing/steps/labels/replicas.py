@@ -89,9 +89,13 @@ def healing():
         project.wardkeep("ward restart web -y")
         assert not set(before) & set(project.inspect(web, ".State.StartedAt"))
     with trouble("the database is paused", "POST|GET", well=False):
-        before, (db,) = project.inspect(web + app, ".State.StartedAt"), project.containers("db")
-        restarted(db, lambda: project.shell(f"docker pause {db}") and print(f"    {says('is paused')}"))
-    assert before == project.inspect(web + app, ".State.StartedAt")
+        (db,) = project.containers("db")
+        before = project.inspect([*web, *app, db], ".State.StartedAt")
+        project.shell(f"docker pause {db}")
+        print(f"    {says('is paused')}")
+        time.sleep(15)
+        project.shell(f"docker unpause {db}")
+    assert before == project.inspect([*web, *app, db], ".State.StartedAt")
 
 
 def compose():

@@ -87,10 +87,8 @@ impl ControlLoop {
         let rules = &new.ward.rules.deploy;
         let (state, seen) = watch::channel(State::default());
         let words = rules.release_command.clone();
-        // Only Compose stops a container without replacing it.
-        let is_alone = part.order.stops_first && run.program.engine.is_none();
         let command = ReleaseCommand { run, words, timeout: rules.release_timeout, state };
-        pool.order(if is_alone { Order::RunAlone(command) } else { Order::Run(command) });
+        pool.order(if part.order.stops_first { Order::RunAlone(command) } else { Order::Run(command) });
         self.release_commands.insert(part.order.ward.clone(), (part.order.deploy.clone(), seen));
         Ok(())
     }

@@ -2,6 +2,7 @@
 
 mod changes;
 mod diagnosis;
+mod migration;
 
 use std::{
     collections::BTreeMap,
@@ -13,7 +14,7 @@ use std::{
 use chrono::{DateTime, Utc};
 use futures_util::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use tokio::{
-    sync::watch,
+    sync::{oneshot, watch},
     time::{Instant, sleep},
 };
 use wardkeep_proto::v1;
@@ -97,6 +98,8 @@ pub(super) struct Containers {
     unready_since: Option<Instant>,
     /// The last change that the engine has refused.
     refusal: Option<(String, Instant)>,
+    /// The container that is stopped for a migration gets the successor with this image if that is sent. If it is dropped, it runs again.
+    go_on: Option<(String, oneshot::Sender<()>)>,
     looked_at: Instant,
     is_calm: bool,
 }
@@ -113,6 +116,7 @@ impl Containers {
             is_announced: false,
             unready_since: None,
             refusal: None,
+            go_on: None,
             looked_at: Instant::now(),
             is_calm: false,
         }
@@ -209,7 +213,10 @@ impl Containers {
         }
 
         pool.outlook = self.outlook(pool);
-        match container_plan::next(&seen, pool.image_to_roll()) {
+        self.follow_migration(pool, &seen);
+        let next =
+            if pool.gap.awaits_release { None } else { container_plan::next(&seen, pool.image_to_roll()) };
+        match next {
             Some((id, Change::Replace(image))) if pool.run.program.protocol == Protocol::None => {
                 let is_starting = |it: &Seen<'_>| it.container.image == image && !it.is_ready;
                 if !pool.is_in_first_seconds() && !seen.iter().any(is_starting) {
@@ -345,8 +352,7 @@ impl Pool {
         let is_known = record.adopted.is_some_and(|(at, address)| {
             at == container.started_at && (address == container.address || !container.state.is_alive())
         });
-        let is_leaving =
-            matches!(record.change, Some(Change::Restart | Change::Remove | Change::StopAndReplace(_)));
+        let is_leaving = !matches!(record.change, None | Some(Change::Start | Change::Replace(_)));
         if is_known || is_leaving || !(container.state.is_alive() || has_crashed) {
             return;
         }
@@ -409,14 +415,7 @@ impl Pool {
         {
             record.excused_at = Some(Instant::now());
         }
-        let Diagnosis { what, restart } = diagnose(
-            container,
-            copy,
-            record,
-            service,
-            &self.run.route.record.rules.load(),
-            self.run.observes(),
-        );
+        let Diagnosis { what, restart } = diagnose(container, copy, record, service, &self.run);
         record.trouble = what;
         // The copy of a run that has crashed is about to say why.
         let is_ending = copy.is_some() && !container.state.is_alive();

@@ -18,10 +18,10 @@ const WAY_BACK_WITHIN: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(super) struct Gap {
     /// It runs when the old process has ended.
-    next_command: Option<ReleaseCommand>,
+    pub(super) next_command: Option<ReleaseCommand>,
     command: Option<watch::Receiver<State>>,
     /// Set from the order for the command, until the deploy rolls or ends.
-    awaits_release: bool,
+    pub(super) awaits_release: bool,
     awaits_way_back_until: Option<Instant>,
 }
 

@@ -12,7 +12,7 @@ services:
     depends_on: &needs
       db: {condition: service_healthy}
       migrate: {condition: service_completed_successfully}
-    labels: {wardkeep.http: "8000", wardkeep.release_command: python /shop.py migrate}
+    labels: {wardkeep.http: "8000", wardkeep.stop_first: "false", wardkeep.release_command: python /shop.py migrate}
   worker:
     image: ${IMAGE}
     command: python /shop.py worker

@@ -92,7 +92,8 @@ impl Containers {
     }
 
     /// Gives the engine the changes whose containers have finished their calls.
-    pub(super) fn begin_changes(&mut self, pool: &Pool) {
+    pub(super) fn begin_changes(&mut self, pool: &mut Pool) {
+        let mut due = Vec::new();
         for (id, record) in self.records.iter_mut().filter(|(_, it)| !it.is_being_changed) {
             let Some(change) = record.change.clone() else { continue };
             let container = self.service.containers.iter().find(|it| it.id == *id && it.state.is_wanted());
@@ -112,8 +113,18 @@ impl Containers {
                 record.adopted = None;
             } else if is_due && (is_drained || matches!(change, Change::Replace(_))) {
                 record.is_being_changed = true;
-                let id = id.clone();
-                self.errands.push(self.engine.change(&id, change).map(|ended| (id, ended)).boxed());
+                due.push((id.clone(), change));
+            }
+        }
+
+        for (id, change) in due {
+            let errand = match change {
+                Change::StopFor(image) => self.migrate(pool, id.clone(), image),
+                change => Some(self.engine.change(&id, change)),
+            };
+            match errand {
+                Some(errand) => self.errands.push(errand.map(|ended| (id, ended)).boxed()),
+                None => self.errand_ended(pool, (id, Ok(()))),
             }
         }
     }
@@ -123,7 +134,7 @@ impl Containers {
         record.is_being_changed = false;
         match (record.change.take(), ended) {
             (Some(Change::Replace(_)), Err(why)) => pool.end_trial(Progress::Hindered(why)),
-            (Some(Change::StopAndReplace(_)), Err(why)) => {
+            (Some(Change::StopAndReplace(_) | Change::StopFor(_)), Err(why)) => {
                 record.adopted = None;
                 pool.end_trial(Progress::Hindered(why));
             }
@@ -136,6 +147,7 @@ impl Containers {
                     record.adopted = None;
                 }
             }
+            (Some(Change::StopFor(_)), Ok(())) => record.adopted = None,
             (Some(Change::Start | Change::Restart), Ok(())) => record.restarted_at = Some(Instant::now()),
             _ => {}
         }

@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use super::{Member, Record};
 use crate::{
-    process::containers::{Container, Health, Service, State},
-    serving::{container_plan::Urgency, copies::Activity},
-    ward::rules::Rules,
+    process::{
+        Protocol,
+        containers::{Container, Health, Service, State},
+    },
+    serving::{container_plan::Urgency, copies::Activity, run::Run},
 };
 
 /// As for a frozen process.
@@ -32,9 +34,11 @@ pub(super) fn diagnose(
     copy: Option<&Member>,
     record: &Record,
     service: &Service,
-    rules: &Rules,
-    observes: bool,
+    run: &Run,
 ) -> Diagnosis {
+    let rules = run.route.record.rules.load();
+    let observes = run.observes();
+    let gets_calls = run.program.protocol != Protocol::None;
     let (broken, is_frozen, activity) = copy.map_or((None, false, Activity::Idle), |copy| {
         let state = copy.worker.state();
         (state.health.restart_reason().cloned(), state.health.is_frozen(), state.activity)
@@ -76,7 +80,9 @@ pub(super) fn diagnose(
             return Diagnosis { what: Some(what), restart: None };
         }
         (State::Paused, ..) => {
-            let is_frozen = record.paused_for >= PAUSED_FOR && rules.replace_frozen && !is_still_starting;
+            // Backups pause databases, which get no calls from us.
+            let is_frozen =
+                record.paused_for >= PAUSED_FOR && gets_calls && rules.replace_frozen && !is_still_starting;
             let what = "is paused".to_owned();
             return if is_frozen {
                 restart_for(what, Urgency::Now)

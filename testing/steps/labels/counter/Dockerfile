@@ -1,0 +1,3 @@
+FROM python:3.11-slim-bookworm
+COPY counter.py release /
+CMD ["python", "/counter.py"]
