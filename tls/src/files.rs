@@ -128,7 +128,8 @@ fn parent(path: &Path) -> &Path {
 /// What root creates belongs to the owner of the directory. Otherwise a daemon could not read its files after
 /// `sudo wardkeep tls token`.
 fn owner_for(path: &Path) -> io::Result<Option<u32>> {
-    Ok(Some(fs::metadata(parent(path))?.uid()).filter(|_| geteuid().is_root()))
+    let owner = fs::metadata(parent(path))?.uid();
+    Ok(geteuid().is_root().then_some(owner))
 }
 
 /// Creates a directory that only its owner can enter, unless it exists.

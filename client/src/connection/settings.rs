@@ -47,9 +47,8 @@ impl FirstFrame {
         }
         let payload = self.0.get(FRAME_HEADER..FRAME_HEADER + length)?;
         let mut settings = Settings::default();
-        for setting in payload.chunks_exact(6) {
-            let &[high, low, ref value @ ..] = setting else { continue };
-            let value = value.try_into().ok().map(u32::from_be_bytes);
+        for &[high, low, value @ ..] in payload.as_chunks::<6>().0 {
+            let value = Some(u32::from_be_bytes(value));
             match u16::from_be_bytes([high, low]) {
                 MAX_CONCURRENT_STREAMS => settings.max_streams = value,
                 MAX_HEADER_LIST_SIZE => settings.max_header_bytes = value,

@@ -172,7 +172,8 @@ pub(super) fn observed(
         }
         // That a caller or a service is refused is an answer.
         let may_pass = matches!(status.code, Code::Unavailable | Code::ResourceExhausted);
-        observer.end(Some(status).filter(|_| !(may_pass && reply.headers().contains_key(REFUSED))));
+        let is_refused = may_pass && reply.headers().contains_key(REFUSED);
+        observer.end((!is_refused).then_some(status));
         reply
     }))
 }

@@ -197,6 +197,7 @@ impl Connection {
     }
 
     /// The error has the request if none of it was sent.
+    #[expect(clippy::result_large_err, reason = "it is hyper's error")]
     pub(super) fn send(
         &mut self,
         request: Request<Upload>,

@@ -84,7 +84,7 @@ impl Pool {
         let since = now - ONSET;
         let is_poison =
             self.trouble == Trouble::Poison && since > 0.0 && since % 15.0 < 4.0 && self.dice.roll() < 0.5;
-        let member = self.choose(now, Some(0).filter(|_| is_poison && !self.is_reported));
+        let member = self.choose(now, (is_poison && !self.is_reported).then_some(0));
         let share = match self.trouble {
             _ if is_poison => 1.0,
             Trouble::Broken(share) if since > 0.0 && member == 0 => share,

@@ -286,7 +286,7 @@ pub(crate) fn event(event: &v1::Event) -> Json {
         "node": some(&event.node),
         "ward": some(&event.ward),
         "incarnation": Some(event.incarnation).filter(|incarnation| *incarnation > 0),
-        "verdict": Some(event.verdict()).filter(|_| event.verdict != 0).map(word),
+        "verdict": (event.verdict != 0).then(|| word(event.verdict())),
         "text": event.text,
         "actor": some(&event.actor),
         "epoch": event.epoch,

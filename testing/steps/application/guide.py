@@ -100,7 +100,7 @@ class Project:
 
     def expected(self, release):
         """Each program has a first process and its children."""
-        return {("gunicorn", release): 4 * len(self.fleet), ("celery", release): 3 * len(self.fleet) + 1}
+        return {("gunicorn", release): 2 * len(self.fleet), ("celery", release): 3 * len(self.fleet) + 1}
 
     def running_releases(self):
         script = (

@@ -109,7 +109,7 @@ def play_broken(rate, flags):
         site.visit(rate)
         for edit in BROKEN:
             site.edit(edit, SHOP.replace("ThreadingHTTPServer.request", SPY) if edit.only_for else SHOP)
-            deploy = site.run("deploy", "app", "-y", *flags.split())
+            deploy = site.run("deploy", "app", "-y", "--watch=0s", *flags.split())
             is_untried = deploy.code == 0 and not was_tried(site, edit, deploy)
             note(f"{edit.what}, {rate}/s {flags}", deploy, deploy.code in (1, 8) or is_untried)
             cells[edit.what] = "not tried" if is_untried else f"{deploy.seconds:.0f} s" if deploy.code else "**passed**"

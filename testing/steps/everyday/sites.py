@@ -89,7 +89,7 @@ class Site(contextlib.ExitStack):
         (self.dir / "wardkeep.toml").write_text(
             f"listen = '127.0.0.1:0'\n[supervisor]\nlisten = '{supervisor}'\nhttp_listen = '127.0.0.1:0'\n"
             f"[[ward]]\nname = 'app'\ndir = '{self.dir}/current'\ncommand = {json.dumps(command)}\ncopies = 2\n"
-            f"serve = {{ protocol = 'http' }}\n{keys}"
+            f"serve = {{ protocol = 'http' }}\nsafe = ['/*']\n{keys}"
         )
         log = self.enter_context((self.dir / "up.log").open("w"))
         self.callback(self.enter_context(self.start("up", "--listen", "127.0.0.1:0", stdout=log, stderr=log)).terminate)

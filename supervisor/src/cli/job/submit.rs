@@ -91,6 +91,7 @@ impl NotStored {
 }
 
 /// Stores jobs. Returns how many of them were stored before this was called, as far as that is known.
+#[expect(clippy::result_large_err, reason = "it ends the command")]
 pub(super) async fn store(
     session: &Session,
     client: &mut Client,
