@@ -154,7 +154,7 @@ pub fn verdict(deploy: &Deploy) -> String {
     }
     let callers = match new_calls(&deploy.canary) {
         _ if deploy.attempt > 1 || deploy.targets.iter().any(|it| it.rolled) => {
-            "The new release has had real calls.".to_owned()
+            "The new release may have had real calls.".to_owned()
         }
         0 if deploy.canary.is_empty() && !deploy.elsewhere.is_empty() => {
             "Its candidate had no real calls.".to_owned()

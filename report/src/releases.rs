@@ -339,8 +339,16 @@ fn about_files(name: &str, service: &str, wards: &[&Ward]) -> Vec<Remark> {
             let Some((what, command)) = containers::other_image(ward) else { continue };
             ("release", format!("keeps its image, but {what}: {command}"))
         } else if kept.overwritten || is_lost && rejected.is_some() {
-            let rest = "has files that were overwritten or removed: the old release exists only in copies that still run, and each new copy has the one that did not pass";
-            ("release_overwritten", format!("{rest}; put good files there, then: {deploy}"))
+            let (what, command) = if running(ward).next().is_some() {
+                (
+                    "the old release exists only in copies that still run, and each new copy has the one that did not pass",
+                    deploy.clone(),
+                )
+            } else {
+                ("no copy runs", format!("wardkeep ward restart {}", quoted(service)))
+            };
+            let rest = format!("has files that were overwritten or removed: {what}");
+            ("release_overwritten", format!("{rest}; put good files there, then: {command}"))
         } else if !kept.changed_variables.is_empty() {
             let names = list(&kept.changed_variables, MAX_NAMED);
             (

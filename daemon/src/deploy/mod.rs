@@ -314,15 +314,14 @@ fn is_prepared(deploy: &mut Deploy, kind: Kind, now: DateTime<Utc>) -> Result<bo
         files::check_all_have_them(deploy).map_err(|why| Stop(Outcome::Aborted, why))?;
     }
     let is_accepted = deploy.request.as_ref().is_some_and(|it| it.accept_no_undo);
-    if kind != Kind::StopFirst || is_accepted || !deploy.targets.iter().any(|it| it.in_place && !it.unchanged)
+    if kind != Kind::StopFirst || is_accepted || !deploy.targets.iter().any(|it| it.in_place || it.unchanged)
     {
         return Ok(true);
     }
     if review::ask(deploy, now) {
         return Ok(false);
     }
-    let why =
-        "the files of the old release are gone, so there would be no way back; to go on all the same, add -y";
+    let why = "the files of the old release are gone or overwritten, so there would be no way back; to go on all the same, add -y";
     Err(Stop(Outcome::Aborted, why.to_owned()))
 }
 

@@ -80,8 +80,12 @@ impl Rollout {
         match view.as_ref().map(|view| view.phase) {
             // It has left, or somebody has stopped it. Neither is a failure.
             None | Some(Phase::Stopped) => Ok(true),
-            Some(Phase::Running) if view.is_some_and(|view| view.incarnation > *incarnation) => Ok(true),
-            Some(Phase::Quarantined) => failed("is quarantined"),
+            Some(Phase::Running) if view.as_ref().is_some_and(|view| view.incarnation > *incarnation) => {
+                Ok(true)
+            }
+            Some(Phase::Quarantined) if view.as_ref().is_some_and(|view| view.incarnation > *incarnation) => {
+                failed("is quarantined")
+            }
             // Its grace may be longer.
             Some(Phase::Stopping) => {
                 *since = Instant::now();
@@ -92,11 +96,14 @@ impl Rollout {
         }
     }
 
-    /// Restarts the next ward that is up. `None` if there is none.
+    /// Restarts the next ward that is up or quarantined. `None` if there is none.
     fn restart_next(&mut self, steward: &Steward) -> Option<Decision> {
         loop {
             let ward = self.waiting.pop_front()?;
-            if let Some(incarnation) = live_ward(steward, &ward).map(|view| view.incarnation) {
+            let quarantined = || steward.ward(&ward).filter(|view| view.phase == Phase::Quarantined);
+            if let Some(incarnation) =
+                live_ward(steward, &ward).or_else(quarantined).map(|view| view.incarnation)
+            {
                 self.current = Some((ward.clone(), incarnation, Instant::now()));
                 let requester = Requester { actor: self.actor.clone(), ..Requester::default() };
                 let event = Event::RestartWard { ward, cause: self.cause.clone() };

@@ -170,7 +170,11 @@ impl ControlLoop {
         let again = changes.iter().filter(|change| change.effect() == ConfigEffect::Restarts);
         let again: Vec<_> = again.map(|change| change.name.as_str()).collect();
         let outdated = host.outdated();
-        let runs = |name: &str| host.slot(name).is_some_and(|slot| host.running(slot).is_some());
+        let runs = |name: &str| {
+            host.slot(name).is_some_and(|slot| {
+                host.running(slot).is_some() || host.at(slot).is_some_and(|it| it.quarantined)
+            })
+        };
         let all = host.routes().filter(|(ward, _)| !ward.runs_on_demand()).map(|(ward, _)| ward.name());
         let restarts = all
             .filter(|name| outdated.iter().any(|other| other == name) || (again.contains(name) && runs(name)))
@@ -334,7 +338,9 @@ impl ControlLoop {
             let host = &self.setup.host;
             match host.slot(&ward).and_then(|slot| host.at(slot)).map(|hosted| hosted.phase) {
                 // One that is still starting may never be ready with its old configuration.
-                Some(Phase::Running | Phase::Starting) if host.outdated().contains(&ward) => {
+                Some(Phase::Running | Phase::Starting | Phase::Quarantined)
+                    if host.outdated().contains(&ward) =>
+                {
                     let cause = Cause::because("its configuration has changed");
                     let ward = WardId::new(self.name(), ward);
                     return self.tell_own_steward(Event::RestartWard { ward, cause });

@@ -323,31 +323,25 @@ impl Releases {
             return;
         }
         self.look(program);
-        let program = program.resolved().ok();
-        if let Some(program) = &program {
-            self.apply_variables(&self.read(program, targets), copies);
-        }
+        // Files that cannot be read are no release.
+        let Ok(program) = program.resolved() else { return };
+        self.apply_variables(&self.read(&program, targets), copies);
 
-        let files = program.map(|program| self.read(&program, targets));
-        let is_rejected = files.as_ref().is_some_and(|it| self.is_rejected(it, copies));
+        let files = self.read(&program, targets);
+        let is_rejected = self.is_rejected(&files, copies);
         if is_rejected && !force {
             return;
         }
-        let is_good = self
-            .own
-            .good
-            .get()
-            .zip(files.as_ref())
-            .is_some_and(|(good, it)| is_same(&good.marks(), &it.marks()));
+        let is_good = self.own.good.get().is_some_and(|good| is_same(&good.marks(), &files.marks()));
         if is_good {
             self.own.overwritten_at = None;
         }
-        let asked = files.map(|it| self.replacement(&it, copies));
-        self.standings.adopted = asked.map(|it| WardRelease {
+        let asked = self.replacement(&files, copies);
+        self.standings.adopted = Some(WardRelease {
             adopted: true,
-            forced: it.forced || is_rejected,
+            forced: asked.forced || is_rejected,
             deploy: String::new(),
-            ..it
+            ..asked
         });
         if !is_good || is_rejected {
             self.own = OwnReleases::default();

@@ -56,6 +56,8 @@ struct Kept {
     newest: u64,
     /// Sequence number of the last line from before the node started.
     inherited: u64,
+    /// The number under which the latest release command prints.
+    of_release_command: Option<u64>,
     unwritten: Vec<u8>,
 }
 
@@ -200,6 +202,7 @@ impl Tail {
 
     pub(super) fn push(&self, line: v1::OutputLine) {
         let kept = &mut *self.kept.lock();
+        let line = if kept.of_release_command == Some(line.copy) { without_secrets(&line) } else { line };
         kept.newest += 1;
         kept.bytes += size(&line);
         let line = v1::OutputLine { sequence: kept.newest, ..line };
@@ -208,6 +211,11 @@ impl Tail {
         }
         kept.lines.push_back(line);
         kept.trim();
+    }
+
+    /// `deploy` prints the output of a release command, often into the log of a CI job. So it is kept without secrets.
+    pub(crate) fn expect_release_command(&self, copy: u64) {
+        self.kept.lock().of_release_command = Some(copy);
     }
 
     /// Sequence number of the newest line, or 0 if there has been none.

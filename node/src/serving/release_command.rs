@@ -48,7 +48,8 @@ pub(crate) struct ReleaseCommand {
 impl ReleaseCommand {
     pub(super) async fn run(self, copy: u64) {
         self.state.send_replace(State { copy, started_at: Utc::now(), outcome: None });
-        let Run { incarnation, program, release, .. } = &*self.run;
+        let Run { incarnation, program, release, tail, .. } = &*self.run;
+        tail.expect_release_command(copy);
         let source = Source { ward: &incarnation.ward, incarnation: incarnation.number, copy };
         let outcome = match (release.get(), &program.engine) {
             (Some(release), Some(engine)) => self.in_container(&**engine, release, source).await,

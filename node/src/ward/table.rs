@@ -147,7 +147,7 @@ impl WardTable {
         if let (Some(tail), Work::Process(program, _)) = (tail, &ward.work) {
             tail.limit(program.output);
         }
-        hosted.outdated |= outdated && hosted.control.is_some();
+        hosted.outdated |= outdated && (hosted.control.is_some() || hosted.quarantined);
         if outdated {
             hosted.forget_last_ready();
         }

@@ -264,7 +264,8 @@ volumes:"""
     with trouble("a deploy through the socket proxy"):
         code, report = deploy()
         assert code == 0, report
-    assert "refused" not in project.compose("logs filter").stdout
+    logged = project.compose("logs filter").stdout
+    assert "refused" not in logged, logged
 
 
 def in_a_row():

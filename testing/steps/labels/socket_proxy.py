@@ -33,7 +33,8 @@ async def copy(reader, writer):
 async def serve(reader, writer):
     line = await reader.readline()
     request = re.sub(r"^(\w+ )(?:/v[\d.]+)?([^? ]*).*", r"\1\2", line.decode().strip())
-    if not ALLOWED.fullmatch(request):
+    # A client that has given up may have sent nothing.
+    if request and not ALLOWED.fullmatch(request):
         print("refused", request, flush=True)
     if not ALLOWED.fullmatch(request) or time.monotonic() < away_until:
         return writer.close()

@@ -91,7 +91,9 @@ impl Api {
             let what = format!("start of {node}/{ward} with its new configuration");
             let seen = |fleet: &v1::Fleet| {
                 match find_ward(fleet, node, ward) {
-                    Some(now) if now.state() == v1::WardState::Quarantined => {
+                    Some(now)
+                        if now.state() == v1::WardState::Quarantined && now.incarnation > incarnation =>
+                    {
                         Err(format!("it is quarantined ({})", now.status))
                     }
                     Some(now) if now.state() == v1::WardState::Running && now.incarnation > incarnation => {

@@ -58,7 +58,7 @@ impl Pool {
         }
 
         while self.is_up() {
-            let is_exclusive = self.run.is_exclusive();
+            let is_exclusive = self.run.is_exclusive() && !self.next_start_would_fail();
             let wanted =
                 self.run.serve.copies - usize::from(self.has_lent_a_copy && self.run.serve.copies > 1);
             let mut step = if self.run.program.is_background() {
@@ -93,6 +93,14 @@ impl Pool {
                 None => return,
             }
         }
+    }
+
+    /// Whether the variables for the copy that replaces another cannot be read. Such a start makes no process, so the old one may stay.
+    fn next_start_would_fail(&self) -> bool {
+        self.run.release.get().is_none()
+            && self.run.last_ready.load().is_none()
+            && self.ready().any(|it| it.is_outdated(&self.run))
+            && self.run.program.resolved().is_err()
     }
 
     /// What the [plan] knows of each copy.

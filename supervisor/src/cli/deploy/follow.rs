@@ -22,6 +22,7 @@ use wardkeep_proto::{
 use wardkeep_report::{
     deploys,
     format::{now, one_line},
+    names::short_name,
 };
 use wardkeep_server::deploys::undo_check;
 
@@ -29,6 +30,9 @@ use super::changes;
 use crate::cli::change::ask;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// A site whose calls failed during the roll gets three more in this time.
+const WAIT_FOR_WATCH: Duration = Duration::from_secs(30);
 
 /// How often the supervisor hears that the question is still on the screen.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
@@ -136,11 +140,8 @@ impl Follower<'_> {
         }
     }
 
-    /// The deploy as it has turned out. `None` while the watch goes on that the operator has asked for.
+    /// The deploy as it has turned out. `None` while the watch goes on that the operator has asked for, or has a verdict to give.
     fn after_watch(&mut self, deploy: &Deploy, fleet: &Fleet) -> Option<Deploy> {
-        if deploy.request.as_ref().is_none_or(|it| it.watch.is_none()) {
-            return Some(deploy.clone());
-        }
         for undo in &fleet.deploys {
             let Some(check) = undo_check(undo).filter(|it| it.deploy == deploy.id) else { continue };
             if undo.stage() != DeployStage::End {
@@ -159,7 +160,9 @@ impl Follower<'_> {
             }
         }
 
-        let Some(state) = deploys::watch(deploy, &fleet.deploys, now(fleet)) else {
+        let is_asked_for = deploy.request.as_ref().is_some_and(|it| it.watch.is_some());
+        let state = deploys::watch(deploy, &fleet.deploys, now(fleet));
+        let (Some(state), true) = (state, is_asked_for || fails_right_after(deploy, fleet)) else {
             return Some(deploy.clone());
         };
         if state != self.shown {
@@ -211,7 +214,7 @@ impl Follower<'_> {
     async fn review(&mut self, deploy: &Deploy) {
         match &mut self.question {
             Question::NotAsked if deploy.stage() == DeployStage::Prepare => {
-                let question = "The files of the old release are gone. If the new one is broken, there is no way back.\nStop the only copy all the same?";
+                let question = "The files of the old release are gone or overwritten. If the new one is broken, there is no way back.\nStop the only copy all the same?";
                 self.question = Question::Open(spawn_blocking(|| ask(question)));
             }
             Question::NotAsked => {
@@ -232,4 +235,12 @@ impl Follower<'_> {
         // While the deploy waits, the next turn tries again.
         let _ = changes::review(self.session, deploy, accept).await;
     }
+}
+
+/// Whether a method has begun to fail with a release that has only just passed. The watch needs a few more calls to act on that.
+fn fails_right_after(deploy: &Deploy, fleet: &Fleet) -> bool {
+    let wards = fleet.wards.iter().filter(|it| short_name(it) == deploys::subject(deploy));
+    let mut methods = wards.flat_map(|it| &it.results).flat_map(|it| &it.methods);
+    let is_recent = date(deploy.stage_since).is_some_and(|ended| now(fleet) < ended + WAIT_FOR_WATCH);
+    is_recent && methods.any(|it| it.failed_in_a_row >= 3 && !deploy.failed_before.contains(&it.name))
 }

@@ -17,9 +17,10 @@ SAVED = pathlib.Path("../count")
 fcntl.flock(os.open("../lock", os.O_CREAT), fcntl.LOCK_EX | fcntl.LOCK_NB)
 count = int(SAVED.read_text()) if SAVED.exists() else 0
 if sys.argv[1:] == ["migrate"]:
+    print("migrating with", os.environ["PASSWORD"])
     SAVED.write_text(str(count + 1000))
     sys.exit()
-if os.path.exists("crashes"):
+if os.path.exists("crashes") or os.environ["PASSWORD"] == "wrong":
     sys.exit(f"cannot log in with {os.environ['PASSWORD']}")
 
 

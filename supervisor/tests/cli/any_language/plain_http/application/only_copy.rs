@@ -50,6 +50,7 @@ async fn its_state_outlasts_a_restart_a_new_secret_and_a_deploy_with_a_migration
         folder.counter_release("2", &[]);
         let (exit, report) = folder.run_while_counting(&web, "deploy web -y").await;
         assert!(exit == 0 && report.contains("serve.stop_first = false"), "{report}");
+        assert!(report.contains("migrating with ${PASSWORD}"), "{report}");
         assert_eq!(web.ok("GET /").await, "2");
         assert_eq!(web.ok("POST /").await.parse::<u64>().unwrap() / 1000, 1, "the migration has run once");
     })
@@ -83,6 +84,12 @@ async fn the_watch_undoes_a_release_whose_writes_fail_but_not_while_the_database
         with_visitor(write, folder.shows("events", "the earlier release runs again")).await;
         assert_eq!(web.ok("GET /").await, "1");
 
+        // A method that fails when a deploy begins is not held against it.
+        let works = |it: &v1::CallResults| it.failed_in_a_row == 0;
+        folder
+            .site
+            .until(|fleet| fleet.wards[0].results.as_ref()?.methods.iter().all(works).then_some(()))
+            .await;
         folder.counter_release("3", &[]);
         folder.ok("deploy web -y").await;
         folder.site.write("no-database", "");
@@ -90,6 +97,58 @@ async fn the_watch_undoes_a_release_whose_writes_fail_but_not_while_the_database
         while web.ok("GET /").await != "3" {
             sleep(Duration::from_millis(100)).await;
         }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_deploy_whose_writes_fail_from_the_start_does_not_report_success() {
+    with_folder(async |folder| {
+        let (_up, web) = folder.up_counter("").await;
+        folder.counter_release("2", &["writes-fail"]);
+        let write = async || {
+            web.ask("POST /").await;
+            sleep(Duration::from_millis(250)).await;
+        };
+        let (exit, report) = with_visitor(write, folder.run("deploy web -y")).await;
+        assert_eq!(exit, 1, "{report}");
+        assert_eq!(web.ok("GET /").await, "1");
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn variables_that_cannot_be_read_stop_no_copy_and_lose_no_release() {
+    with_folder(async |folder| {
+        let (up, web) = folder.up_counter("").await;
+        folder.password("\"open");
+        let (exit, text) = folder.run_while_counting(&web, "ward restart web -y").await;
+        assert!(exit == 1 && text.contains("PASSWORD"), "{text}");
+
+        folder.password("first-secret");
+        folder.ok("ward restart web -y").await;
+        folder.counter_release("2", &[]);
+        folder.ok("deploy web -y").await;
+        folder.password("\"open");
+        folder.run_while_counting(&web, "ward restart web -y").await;
+        folder.password("first-secret");
+        folder.counter_release("3", &[]);
+        let (_up, web) = folder.restart_up(up, 1).await;
+        assert_eq!(web.ok("GET /").await, "2");
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn mended_variables_start_a_quarantined_ward() {
+    with_folder(async |folder| {
+        let (_up, web) = folder.up_counter("").await;
+        folder.password("wrong");
+        assert_eq!(folder.run("config apply -y").await.0, 1);
+        folder.shows("ward ls", "quarantined").await;
+        folder.password("second-secret");
+        folder.ok("config apply -y").await;
+        assert_eq!(web.ok("GET /").await, "1");
     })
     .await;
 }
