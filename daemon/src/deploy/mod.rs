@@ -54,8 +54,7 @@ use wardkeep_server::deploys::{
 
 use self::{
     evidence::Findings,
-    plan::{Kind, Plan},
-    progress::Progress,
+    plan::{Kind, Plan, Progress},
 };
 
 /// A report counts for so long.

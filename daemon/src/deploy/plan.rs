@@ -108,3 +108,12 @@ pub(super) fn with_defaults(mut request: DeployRequest) -> DeployRequest {
     request.warm_up.get_or_insert(duration(WARM_UP));
     request
 }
+
+/// How far a stage is.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Progress {
+    Waiting,
+    Done,
+    /// Its time is over, and this is missing.
+    Unproven(String),
+}

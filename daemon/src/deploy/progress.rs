@@ -11,7 +11,7 @@ use wardkeep_report::format::count;
 use wardkeep_server::deploys::counts::{all_compared, compared_of_callers, new_calls};
 
 use super::{
-    plan::{CALLS, Kind, PATIENCE, Plan},
+    plan::{CALLS, Kind, PATIENCE, Plan, Progress},
     undo_check,
 };
 
@@ -26,14 +26,6 @@ const WATCH_FOR: Duration = Duration::from_secs(2);
 
 /// A stage is quiet if its calls would take longer than this to come.
 const QUIET_BEYOND: Duration = Duration::from_secs(20);
-
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Progress {
-    Waiting,
-    Done,
-    /// Its time is over, and this is missing.
-    Unproven(String),
-}
 
 /// What a stage needs, and what it has.
 struct Need {

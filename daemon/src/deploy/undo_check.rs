@@ -11,7 +11,7 @@ use wardkeep_server::deploys::{counts::sides, undo_check};
 
 use super::{
     odds::{Bad, SURE, weigh},
-    progress::Progress,
+    plan::Progress,
 };
 
 /// So many calls that all succeed, or so many failures, are no accident.

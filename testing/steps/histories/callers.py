@@ -49,6 +49,11 @@ class Look:
     document: dict
     error: str
 
+    def is_checking_undo(self):
+        """Whether the watch of a deploy gives some calls to the earlier release, to see if that does better."""
+        deploys = self.document.get("deploys", [])
+        return any(it["stage"] != "end" and it["text"].startswith("after the rollout") for it in deploys)
+
     def says(self):
         return " | ".join(self.document.get("problems", []) + self.document.get("notices", [])) or self.error
 

@@ -164,6 +164,8 @@ class History:
         # On a busy machine, a program can load for longer than `STEADY_SECONDS`.
         if any(it.ready == NEVER and it.role != "backup" and it.harmed == NEVER for it in alive):
             return True
+        if any(look.is_checking_undo() for look in self.callers.looks[-2:]):
+            return True
         if not may_deploy:
             return False
         look = self.callers.looks[-1]

@@ -3,7 +3,11 @@
 import re
 
 # A sentence about each fault, and a pattern for "WHAT: DETAIL" of the promises that it breaks.
-KNOWN: dict[str, str] = {}
+KNOWN: dict[str, str] = {
+    "the watch takes an only copy that breaks for a bad release": (
+        r"(release is not as asked|of worker is stopped for no reason): .*\[.*break copy"
+    ),
+}
 
 
 def fault_behind(broken):

@@ -454,6 +454,9 @@ class Promises:
         asked = played.meanwhile
         if process.role == "web" and (asked.may_be_flawed("web") or True in asked["still restarting"]):
             return True
+        checks = [(it.began - READY_SECONDS, it.ended + READY_SECONDS) for it in self.looks if it.is_checking_undo()]
+        if process.role == "web" and overlaps(checks, process.started, process.started):
+            return True
         acted = [it.step for it in played.done if it.result and it.result.exit not in REFUSALS]
         return any(asked.may_restart(step, process.role) for step in acted)
 
