@@ -23,7 +23,7 @@ output_dir = "output"
 name = "shop"
 command = ["./shop.sh"]
 env = {{ RELEASE = "{release}" }}
-serve = true
+serve.stop_first = false
 grace = "100ms"
 """
 

@@ -6,7 +6,7 @@ use tonic::{Code, transport::Endpoint};
 use wardkeep_kit::{Process, python, until, within};
 
 use super::support::*;
-use crate::binary::serve;
+use crate::binary::{serve, wardkeep};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_program_calls_as_its_node_and_has_no_more_rights_on_that_node() {
@@ -28,11 +28,13 @@ async fn a_program_calls_as_its_node_and_has_no_more_rights_on_that_node() {
         let _node = Process::start(command.stderr(Stdio::null()));
         until(|| !fleet.site.lines("way-out").is_empty()).await;
         let uri = format!("http://{}", fleet.site.lines("way-out")[0]);
-        let way_out = Endpoint::from_shared(uri).unwrap().connect_lazy();
-        // Until the program is ready.
-        while call::<String>(way_out.clone(), "/test.Work/Once", &[]).await.is_err() {
+        let way_out = Endpoint::from_shared(uri.clone()).unwrap().connect_lazy();
+        // Until the directory says who offers the service, its calls go to any node.
+        let health = ["health", "--address", &uri, "--service", "test.Work"];
+        while !wardkeep().args(health).output().await.unwrap().status.success() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
+        call::<String>(way_out.clone(), "/test.Work/Once", &[]).await.unwrap();
 
         let disguise = [("wardkeep-on-behalf-of", "client/web")];
         assert_eq!(call::<String>(way_out.clone(), WHO, &disguise).await.unwrap(), "node/n");
