@@ -89,7 +89,7 @@ impl Compose {
             Change::Replace(image) => self.start_successor(container, &image).await,
             Change::StopAndReplace(image) => self.stop_and_replace(container, &image).await,
             Change::StopFor(image) => self.stop_for_successor(container, &image).await.map(drop),
-            Change::Resume => self.restart_if_not_replaced(|old| old.id() == id).await,
+            Change::Resume => Box::pin(self.restart_if_not_replaced(|old| old.id() == id)).await,
         };
         let inspected = self.inspect(id).await;
         if let Some(service) = container.service().filter(|_| renews && changed.is_ok()) {

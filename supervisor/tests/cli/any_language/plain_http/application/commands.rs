@@ -60,6 +60,8 @@ async fn a_schedule_starts_its_ward_without_overlap_in_the_live_release_and_a_fa
         until(|| folder.site.lines("runs").last().unwrap() == "2").await;
         folder.site.write("disk-is-full", "");
         folder.shows("job schedules", "often fails: sh ended with exit status: 1").await;
+        // `status` reads a snapshot, which comes a moment later.
+        folder.shows("status", "often fails").await;
         assert_eq!(folder.run("status").await.0, 1);
         fs::remove_file(folder.site.path("disk-is-full")).unwrap();
         while folder.run("status").await.0 != 0 {}
