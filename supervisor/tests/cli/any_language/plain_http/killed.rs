@@ -58,7 +58,7 @@ async fn programs_save_in_the_order_of_after_and_only_their_own_wards_wait_for_t
         up.child.kill().await.unwrap();
         folder.has_noted("mail got it", 2).await;
 
-        let (_up, web) = folder.up_web("", 1).await;
+        let (mut up, web) = folder.up_web("", 1).await;
         web.ok("GET /pid").await;
         folder.shows("ward show db", &format!("waits until PID {}", folder.first_pid())).await;
         folder.site.write("mail-may-end", "");
@@ -70,6 +70,9 @@ async fn programs_save_in_the_order_of_after_and_only_their_own_wards_wait_for_t
         let expected = ["mail got it", "mail got it", "mail saved", "mail saved", "db got it", "db saved"];
         assert_eq!(folder.saving_notes()[3..9], expected);
         assert_eq!(folder.incarnation_of("db").await, 1);
+
+        // Without their folder, they would wait for their whole grace.
+        tokio::join!(folder.ok("down"), up.ended());
     })
     .await;
 }
