@@ -1,7 +1,7 @@
 //! Keeps root and the engine's socket away from the process that reads visitors' requests.
 //!
 //! `up --docker` starts the guard, a small process that keeps both, and then becomes an ordinary user. The guard passes on only the
-//! requests that [`rules`] allows. So whoever breaks into `up` can reach the project's labelled services, but not the machine.
+//! requests that [`rules`] allows. A compromised `up` can change the project's labelled containers, but no others.
 
 mod rules;
 mod server;

@@ -36,7 +36,10 @@ use std::{
 };
 
 use bollard::{
-    Docker, errors::Error, models::EventMessageTypeEnum as Kind, query_parameters::ListContainersOptions,
+    Docker,
+    errors::Error,
+    models::{ContainerSummary, EventMessageTypeEnum as Kind},
+    query_parameters::ListContainersOptions,
 };
 use chrono::{DateTime, Utc};
 use futures_util::{Stream, StreamExt as _};
@@ -96,6 +99,13 @@ pub struct Compose {
 
 fn is_absent(error: &Error) -> bool {
     matches!(error, Error::DockerResponseServerError { status_code: 404, .. })
+}
+
+/// Includes those that are stopped.
+async fn list_containers(docker: &Docker, project: &str) -> Result<Vec<ContainerSummary>, Error> {
+    let filters = HashMap::from([("label".to_owned(), vec![format!("{PROJECT}={project}")])]);
+    let options = ListContainersOptions { all: true, filters: Some(filters), ..Default::default() };
+    docker.list_containers(Some(options)).await
 }
 
 fn unless_absent<T>(answer: Result<T, Error>) -> Result<(), Error> {
@@ -305,9 +315,7 @@ impl Compose {
 
     /// Inspects the containers that are not as we know them.
     async fn look_at_all(&self) -> Result<(), Error> {
-        let filters = HashMap::from([("label".to_owned(), vec![format!("{PROJECT}={}", self.name)])]);
-        let options = ListContainersOptions { all: true, filters: Some(filters), ..Default::default() };
-        let listed = self.docker.list_containers(Some(options)).await?;
+        let listed = list_containers(&self.docker, &self.name).await?;
         let changed = self.project.lock().differing_from(&listed);
         for id in changed {
             self.inspect(&id).await?;

@@ -100,7 +100,8 @@ impl RunningAttempt {
         }
         let mut body =
             PassThrough::new(read, body, framing, peer.clone(), call.context.clone(), call.allowed);
-        (body.expects_one, body.repeatable) = (call.method.plan.unary, call.method.plan.may_overlap());
+        body.expects_one = call.method.plan.unary;
+        body.repeatable = call.method.plan.may_overlap();
         if call.method.streams_replies {
             body.frozen_at_start = self.link.until_frozen(self.patience_at_start());
         }

@@ -14,14 +14,14 @@ use crate::{
 /// What a request would do. All others are refused.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Action<'a> {
-    /// It shows no variable, file or output of a container, and changes only our own tags.
+    /// It lists containers or events, shows an image or an `Exec`, or changes our own tags. It is not limited to the project.
     Harmless,
     /// It shows a container. The second part is what follows the ID.
     Read(&'a str, &'a str),
     /// It starts, stops, renames or removes one.
     Change(&'a str, &'a str),
     Exec(&'a str),
-    /// The engine has made up the ID of an `Exec`, and has told it to nobody else.
+    /// It starts an `Exec` that already exists.
     StartExec,
     Create,
     Connect(&'a str),

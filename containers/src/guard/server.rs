@@ -1,11 +1,10 @@
-//! The process of the guard. It writes each request anew, so the engine cannot read one differently than the guard has.
+//! The process of the guard. It parses each request and builds a new one, so the engine gets only what was checked.
 
-use std::{collections::HashMap, io, os::fd::AsFd as _, sync::Arc};
+use std::{io, os::fd::AsFd as _, sync::Arc};
 
 use bollard::{
     Docker,
     models::{ContainerCreateBody, ExecConfig, NetworkConnectRequest},
-    query_parameters::ListContainersOptions,
 };
 use bytes::Bytes;
 use http::{Request, Response, StatusCode, header};
@@ -20,11 +19,7 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::rules::{Action, Scope, action, without_version};
-use crate::{
-    connect,
-    container::{Known, PROJECT},
-    engine::describe,
-};
+use crate::{connect, container::Known, engine::describe, list_containers};
 
 /// The settings of a container are mostly its variables, of which the kernel takes 2 MiB.
 const MAX_BODY_BYTES: usize = 4 << 20;
@@ -161,10 +156,7 @@ impl Guard {
 
     /// Fails unless the project has such a container.
     async fn find(&self, is_wanted: impl Fn(&Known) -> bool) -> Result<(), Refusal> {
-        let filters =
-            HashMap::from([("label".to_owned(), vec![format!("{PROJECT}={}", self.scope.project)])]);
-        let options = ListContainersOptions { all: true, filters: Some(filters), ..Default::default() };
-        for listed in self.docker.list_containers(Some(options)).await? {
+        for listed in list_containers(&self.docker, &self.scope.project).await? {
             if self.readable(&listed.id.unwrap_or_default()).await.is_ok_and(|it| is_wanted(&it)) {
                 return Ok(());
             }

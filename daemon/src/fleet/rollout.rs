@@ -77,15 +77,12 @@ impl Rollout {
         let Some((ward, incarnation, since)) = &mut self.current else { return Ok(true) };
         let failed = |how| Err(format!("ward {} {how} with its new configuration", ward.ward));
         let view = steward.ward(ward);
-        match view.as_ref().map(|view| view.phase) {
+        let has_restarted = view.as_ref().is_some_and(|view| view.incarnation > *incarnation);
+        match view.map(|view| view.phase) {
             // It has left, or somebody has stopped it. Neither is a failure.
             None | Some(Phase::Stopped) => Ok(true),
-            Some(Phase::Running) if view.as_ref().is_some_and(|view| view.incarnation > *incarnation) => {
-                Ok(true)
-            }
-            Some(Phase::Quarantined) if view.as_ref().is_some_and(|view| view.incarnation > *incarnation) => {
-                failed("is quarantined")
-            }
+            Some(Phase::Running) if has_restarted => Ok(true),
+            Some(Phase::Quarantined) if has_restarted => failed("is quarantined"),
             // Its grace may be longer.
             Some(Phase::Stopping) => {
                 *since = Instant::now();

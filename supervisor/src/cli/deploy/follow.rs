@@ -161,8 +161,10 @@ impl Follower<'_> {
         }
 
         let is_asked_for = deploy.request.as_ref().is_some_and(|it| it.watch.is_some());
-        let state = deploys::watch(deploy, &fleet.deploys, now(fleet));
-        let (Some(state), true) = (state, is_asked_for || fails_right_after(deploy, fleet)) else {
+        if !is_asked_for && !fails_right_after(deploy, fleet) {
+            return Some(deploy.clone());
+        }
+        let Some(state) = deploys::watch(deploy, &fleet.deploys, now(fleet)) else {
             return Some(deploy.clone());
         };
         if state != self.shown {
