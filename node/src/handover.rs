@@ -175,6 +175,9 @@ pub(crate) struct ProcessState {
     pub(crate) way_out: Option<RawFd>,
     #[prost(bool, tag = "7")]
     pub(crate) has_stop_signal: bool,
+    /// By which its [strays](crate::process::strays) are found. 0: it has none.
+    #[prost(uint64, tag = "8")]
+    pub(crate) mark: u64,
 }
 
 #[derive(Clone, Message)]

@@ -17,7 +17,8 @@ use wardkeep_server::upgrade::{self, exit, files};
 
 use super::{
     guard::{Group, Guard},
-    parent_death::Lifeline,
+    parent_death::{Lifeline, set_mark},
+    strays::new_mark,
 };
 use crate::handover::{ProcessState, StreamState};
 
@@ -40,6 +41,8 @@ impl Child {
     /// Call it on the thread of the control loop. `slot` is that of its ward.
     pub(crate) fn start(guard: &Arc<Guard>, slot: u32, mut command: Command) -> io::Result<(Self, Group)> {
         let lifeline = Lifeline::attach(&mut command)?;
+        let mark = new_mark();
+        set_mark(&mut command, mark);
         let (mut child, group) = guard.start(command)?;
 
         let receiver = |pipe: io::Result<OwnedFd>| Receiver::from_owned_fd(pipe?);
@@ -53,6 +56,7 @@ impl Child {
                 lifeline: lifeline.0.iter().map(OwnedFd::as_raw_fd).collect(),
                 stdout: stdout.as_ref().map(stream),
                 stderr: stderr.as_ref().map(stream),
+                mark,
                 ..ProcessState::default()
             },
         );

@@ -40,7 +40,10 @@ use self::{
     earlier::Earlier,
     shell::{Guarded, SHELL, Shell},
 };
-use super::{ProcessStats, Program};
+use super::{
+    ProcessStats, Program,
+    strays::{Scanner, Strays},
+};
 use crate::handover::ProcessState;
 
 /// Environment variable with the mark of a program. Everything that the program starts inherits it.
@@ -59,6 +62,7 @@ const MAX_PAST_GROUPS: usize = 256;
 pub(crate) struct Guard {
     state: Mutex<State>,
     outdated: Notify,
+    scanner: Scanner,
 }
 
 #[derive(Debug, Default)]
@@ -269,6 +273,12 @@ impl Group {
     /// Sends a signal to all processes of the group. Does nothing if none is left.
     pub(crate) fn signal(&self, signal: Signal) {
         let _ = killpg(self.id, signal);
+    }
+
+    /// What the program of a ward has started, and has left this group.
+    pub(crate) async fn strays(&self) -> Strays {
+        let mark = self.guard.state_of(self.id.as_raw()).map_or_default(|process| process.mark);
+        self.guard.scanner.strays(mark, self.id).await
     }
 
     /// Makes it a group of the ward in this slot. [`Guard::state_of`] finds the state of its leader, for as long as it exists.

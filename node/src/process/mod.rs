@@ -6,7 +6,7 @@
 //! * [`containers`] is what the node needs of an engine, if the copies of a ward are containers.
 //! * [`env_file`] and [`user`] give it its variables and its rights.
 //! * [`guard`] and [`parent_death`] make sure that a program, and everything it has started, ends with its
-//!   node, however the node ends.
+//!   node, however the node ends. [`strays`] finds what has left its process group.
 //! * [`child`] starts the process of a ward, or adopts one from the [`inheritance`] of an upgrade.
 //! * [`output`] reads both output streams at a bounded pace into a [`tail`], which also keeps them in [`output_files`].
 //! * [`sd_notify`] and [`probe`] (with [`http_probe`]) receive what a program reports about its health. [`starvation`] excuses a late answer.
@@ -42,6 +42,7 @@ pub(crate) mod size;
 pub(crate) mod start_error;
 pub(crate) mod starvation;
 pub(crate) mod stats;
+pub(crate) mod strays;
 pub(crate) mod subprocess;
 pub(crate) mod tail;
 pub(crate) mod traceback;

@@ -7,7 +7,11 @@ use std::{
     os::fd::{AsRawFd as _, OwnedFd},
 };
 
-use nix::{errno::Errno, libc};
+use nix::{
+    errno::Errno,
+    libc,
+    sys::resource::{RLIM_INFINITY, Resource, setrlimit},
+};
 use tokio::process::Command;
 
 /// From <fcntl.h>. The crate `libc` lacks it.
@@ -36,5 +40,17 @@ impl Lifeline {
             });
         }
         Ok(Self(vec![reader.into(), writer.into()]))
+    }
+}
+
+/// Gives a program the mark by which its [strays](super::strays) are found.
+pub(super) fn set_mark(command: &mut Command, mark: u64) {
+    // SAFETY: as above.
+    unsafe {
+        command.pre_exec(move || {
+            // This fails if somebody has set a hard limit. The program can run all the same.
+            let _ = setrlimit(Resource::RLIMIT_LOCKS, mark, RLIM_INFINITY);
+            Ok(())
+        });
     }
 }

@@ -70,8 +70,13 @@ impl BackgroundCopy {
     async fn run(self, begun: Begun, mut orders: Orders) -> Ended {
         let grace = self.run.spec.grace;
         let (stop, stop_signal) = watch::channel(None);
-        let mut ended =
-            pin!(process::run(begun, self.own.clone(), stop_signal, self.run.tail.clone(), grace));
+        let mut ended = pin!(process::run(
+            begun,
+            self.own.clone(),
+            stop_signal,
+            self.run.tail.clone(),
+            self.run.spec.clone()
+        ));
         let mut limits = pin!(self.exceeds_limit());
         let mut overdue = None;
         let mut is_hosted = true;

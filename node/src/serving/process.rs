@@ -211,6 +211,7 @@ impl Process {
         let ended = loop {
             tokio::select! {
                 status = running.child.wait() => {
+                    running.stop_strays(spec.grace).await;
                     running.finish(output).await;
                     break self.checks.run.failure().classify_exit(status, || tail.last_words(self.checks.source()));
                 }

@@ -143,7 +143,7 @@ impl WardTable {
             hosted.phase = phase;
             let tail = hosted.more().tail.clone().unwrap_or_default();
             let begun = Begun::adopt(&program, &incarnation, process, phase != Phase::Starting);
-            self.run(&incarnation, |stop| process::run(begun, incarnation.clone(), stop, tail, spec.grace));
+            self.run(&incarnation, |stop| process::run(begun, incarnation.clone(), stop, tail, spec));
             if phase == Phase::Stopping {
                 // Cannot fail: this is its incarnation.
                 let _ = self.stop(state.slot, incarnation.number, None);

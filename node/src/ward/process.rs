@@ -1,7 +1,7 @@
 //! Runs process wards: external programs, each in a process group of its own.
 //!
 //! A stop sends the stop signal to the group, or only to the program if that stops its own children. After
-//! the grace the whole group gets SIGKILL.
+//! the grace the whole group gets SIGKILL. Processes that have left the group get SIGTERM once the program has ended, and the rest of the grace.
 
 use std::{
     io,
@@ -16,7 +16,7 @@ use nix::sys::signal::Signal;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use wardkeep_proto::{Error, v1};
 use wardkeep_server::upgrade;
-use wardkeep_steward::WardSpec;
+use wardkeep_steward::{Restart, WardSpec};
 
 use crate::{
     error::NodeError,
@@ -134,20 +134,20 @@ pub(crate) async fn start_and_run(
     }
 
     match Begun::start(&program, &incarnation) {
-        Ok(begun) => run(begun, incarnation, stop, tail, spec.grace).await,
+        Ok(begun) => run(begun, incarnation, stop, tail, spec).await,
         Err(ended) => ended,
     }
 }
 
-/// Runs one incarnation until the program exits, fails or is stopped. The output goes to `tail`. `grace`
-/// applies if the program fails or says that it is stopping.
+/// Runs one incarnation until the program exits, fails or is stopped. The output goes to `tail`.
 pub(crate) async fn run(
     begun: Begun,
     incarnation: Arc<Incarnation>,
     mut stop: StopSignal,
     tail: Arc<Tail>,
-    grace: Duration,
+    spec: Arc<WardSpec>,
 ) -> Ended {
+    let grace = spec.grace;
     let Begun { program, process: (mut child, group, _way_out), socket, is_ready } = begun;
     let failure = FailureReport { program: &program, incarnation: &incarnation };
     incarnation.set_program_group(group.id().as_raw());
@@ -205,6 +205,12 @@ pub(crate) async fn run(
     drop(probing);
     match outcome {
         Outcome::Ended(status) => {
+            // A program that runs once may be there to start a daemon.
+            let is_done =
+                spec.restart != Restart::Permanent && status.as_ref().is_ok_and(ExitStatus::success);
+            if !is_done {
+                running.stop_strays(grace).await;
+            }
             running.finish(output).await;
             failure.classify_exit(status, || tail.last_words(source))
         }
@@ -248,7 +254,37 @@ fn extended(by: Instant, time: Duration) -> Instant {
     Instant::now().checked_add(time).map_or(by, |later| by.max(later))
 }
 
+/// Asks the processes that have left a group to end, and waits for that.
+async fn terminate_strays(group: &Group, ward: &str) {
+    let strays = group.strays().await;
+    let pids = strays.pids();
+    if !pids.is_empty() {
+        tracing::info!(ward, ?pids, "stopping processes that have left the program's process group");
+        strays.signal(Signal::SIGTERM);
+        strays.ended().await;
+        // They may have started others meanwhile.
+        group.strays().await.signal(Signal::SIGKILL);
+    }
+}
+
 impl Running<'_> {
+    /// After the program has exited: stops what has left its group, which would otherwise run beside its next start.
+    pub(crate) async fn stop_strays(&self, grace: Duration) {
+        self.group.signal(Signal::SIGKILL);
+        let ward = &*self.incarnation.ward;
+        if timeout(grace, terminate_strays(&self.group, ward)).await.is_err() {
+            let strays = self.group.strays().await;
+            strays.signal(Signal::SIGKILL);
+            for pid in strays.pids() {
+                tracing::warn!(
+                    ward,
+                    pid,
+                    "a process that had left the program's group was killed after its grace"
+                );
+            }
+        }
+    }
+
     /// After the program has exited: kills what is left of its group, and reads the rest of its output.
     pub(crate) async fn finish(self, output: impl FusedFuture<Output = ()>) {
         drop(self);
@@ -279,6 +315,7 @@ impl Running<'_> {
             if !program.stops_children {
                 group_emptied(group.id()).await;
             }
+            terminate_strays(group, &incarnation.ward).await;
         });
         let ended_well = loop {
             tokio::select! {
@@ -302,6 +339,9 @@ impl Running<'_> {
         drop(ended);
         // Kills what is left of the group, including the program if its grace is over.
         self.group.signal(Signal::SIGKILL);
+        if !ended_well {
+            self.group.strays().await.signal(Signal::SIGKILL);
+        }
         if ended_well || timeout(REAP_TIMEOUT, self.child.wait()).await.is_ok() {
             if !output.is_terminated() {
                 let _ = timeout(OUTPUT_TIMEOUT, &mut output).await;

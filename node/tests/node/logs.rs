@@ -178,8 +178,8 @@ async fn the_last_output_of_a_program_is_kept_even_if_it_is_stopped() {
 async fn a_program_that_closes_its_output_or_leaves_it_to_another_is_still_supervised() {
     within(async {
         let dir = tempfile::tempdir().unwrap();
-        // A process in another session keeps the output open. The test kills it at the end.
-        let escapes = "setsid sh -c 'echo $$ > $D/pid; exec sleep 1000' & \
+        // A process that the node cannot find keeps the output open. The test kills it at the end.
+        let escapes = "setsid prlimit --locks=unlimited sh -c 'echo $$ > $D/pid; exec sleep 1000' & \
             until test -s $D/pid; do :; done; printf half; exit 4";
         let closes = "exec >&- 2>&-; until test -e $D/go; do sleep 0.01; done; exit 3";
         let wards = [("closes", closes), ("escapes", escapes)].map(|(name, script)| {

@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, fs, path::Path, process::Stdio, time::Duration}
 
 use nix::sys::signal::Signal;
 use tokio::process::Command;
+use wardkeep_node::{Restart, Ward};
 use wardkeep_proto::{
     duration,
     v1::{self, command::Kind, node_message::Kind as Up},
@@ -87,6 +88,59 @@ async fn a_node_that_ends_cleanly_leaves_neither_programs_nor_a_guard() {
     .await;
 }
 
+/// Starts a daemon: it has no parent, no variables and a session of its own. It needs a moment to save its state.
+const STARTS_DAEMON: &str = "cd $D; rm -f daemon; \
+    (setsid env -i /bin/sh -c 'trap \"sleep 0.2; echo saved >> log; exit\" TERM; echo started >> log; echo $$ > daemon; \
+        while :; do sleep 1 & wait; done' &); \
+    until test -s daemon; do sleep 0.01; done; echo $$ $(cat daemon) > pids.new; mv pids.new pids";
+
+fn log(dir: &Path) -> String {
+    fs::read_to_string(dir.join("log")).unwrap().replace('\n', " ")
+}
+
+#[tokio::test]
+async fn a_daemon_that_a_program_has_started_gets_its_grace_and_never_runs_twice() {
+    within(async {
+        for end_of_node in [Signal::SIGTERM, Signal::SIGKILL] {
+            let dir = tempfile::tempdir().unwrap();
+            let mut node = node_with(&format!("{STARTS_DAEMON}; exec sleep 1000"), dir.path(), &[]);
+            let first = pids(dir.path()).await;
+            signal(first[0], Signal::SIGKILL);
+            let second = pids(dir.path()).await;
+            assert_eq!(log(dir.path()), "started saved started ");
+
+            // Only a guard that has the program among its arguments gives it a grace.
+            let is_its_guard = |(pid, _): &(u32, bool)| {
+                let words = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+                words.contains(&format!("\0{},", second[0]))
+            };
+            until(|| children(node.pid()).iter().any(is_its_guard)).await;
+            node.signal(end_of_node);
+            node.child.wait().await.unwrap();
+            until(|| !lives(second[1])).await;
+            assert_eq!(log(dir.path()), "started saved started saved ", "{end_of_node}");
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_program_that_runs_once_may_leave_a_daemon() {
+    within(async {
+        let dir = tempfile::tempdir().unwrap();
+        let ward = Ward::process("w", sh(STARTS_DAEMON).env("D", dir.path())).restart(Restart::Temporary);
+        let node = node([ward]).await;
+        let daemon = pids(dir.path()).await[1];
+        node.until(|now| find(now, "w").state() == v1::WardState::Stopped).await;
+        assert_eq!(log(dir.path()), "started ");
+        assert!(lives(daemon));
+
+        nix::sys::signal::killpg(nix::unistd::Pid::from_raw(daemon.cast_signed()), Signal::SIGKILL).unwrap();
+        node.stop().await;
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn a_restart_in_place_leaves_no_zombie_and_has_a_guard_again() {
     within(async {
@@ -140,10 +194,10 @@ async fn a_guard_that_was_killed_is_replaced() {
 /// those scans are up to 10 s apart.
 const LONGER: Duration = Duration::from_secs(100);
 
-/// A program that exits with code 3 and leaves three processes in another session. The node inherits them,
+/// A program that exits with code 3 and leaves three processes that the node cannot find. The node inherits them,
 /// and must still learn the exit code.
 const LEAVES_ORPHANS: &str = "test -e $D/once && exec sleep 1000; touch $D/once; \
-    setsid sh -c 'for i in 1 2 3; do \
+    setsid prlimit --locks=unlimited sh -c 'for i in 1 2 3; do \
         sh -c \"echo \\$\\$ >> $D/orphans; until test -e $D/go; do sleep 0.01; done\" & done'; \
     until test $(wc -l < $D/orphans) = 3; do :; done; exit 3";
 

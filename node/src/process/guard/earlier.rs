@@ -7,7 +7,10 @@ use nix::{
 use procfs::process::{Process, all_processes};
 
 use super::shell::NAME;
-use crate::{process::ProcessStats, state_dir::digest};
+use crate::{
+    process::{ProcessStats, strays},
+    state_dir::digest,
+};
 
 /// A process group that the guard of a killed node knows.
 #[derive(Debug)]
@@ -15,6 +18,8 @@ pub(super) struct Earlier {
     /// The digest of its ward's name.
     ward: String,
     group: i32,
+    /// Of its [strays].
+    mark: u64,
     /// When that has ended, the number of the group may be somebody else's.
     guard: Process,
 }
@@ -29,7 +34,8 @@ impl Earlier {
                 if let (Some(group), Some(ward), Ok(guard)) =
                     (group, fields.next(), Process::new(process.pid))
                 {
-                    found.push(Self { ward: ward.to_owned(), group, guard });
+                    let mark = fields.next_back().and_then(|it| it.parse().ok()).unwrap_or_default();
+                    found.push(Self { ward: ward.to_owned(), group, mark, guard });
                 }
             }
         }
@@ -47,11 +53,14 @@ impl Earlier {
     }
 
     fn runs(&self) -> bool {
-        let is_alive = |process: &Process| process.is_alive();
-        if !is_alive(&self.guard) || killpg(Pid::from_raw(self.group), None).is_err() {
+        self.guard.is_alive() && (self.group_runs() || strays::any_runs(self.mark))
+    }
+
+    fn group_runs(&self) -> bool {
+        if killpg(Pid::from_raw(self.group), None).is_err() {
             return false;
         }
-        Process::new(self.group).is_ok_and(|leader| is_alive(&leader))
+        Process::new(self.group).is_ok_and(|leader| leader.is_alive())
             || ProcessStats::take().is_ok_and(|all| all.usage(self.group).processes > 0)
     }
 }

@@ -57,7 +57,7 @@ load() {
   IFS=,
   set -- $1
   unset IFS
-  group=$1 stage=$3 target=$4 signal=$5 grace=$6 pipes=$7
+  group=$1 stage=$3 target=$4 signal=$5 grace=$6 pipes=$7 limit=$8
   case $stopping in *" $group "*) signal=0 ;; esac
   case $groups in *" $group "*) ;; *) false ;; esac
 }
@@ -70,12 +70,21 @@ runs() {
   [ "$target" != "$group" ] && kill -s 0 -- "$target" || return
   grep -qsE "\) [^ZX] [0-9]+ $group " /proc/[0-9]*/stat || [ $? != 1 ]
 }
+strays() {
+  grep -ls "^Max file locks  *$limit " /proc/[0-9]*/limits | while IFS=/ read -r _ _ pid _; do
+    read -r stat <"/proc/$pid/stat" && case ${stat##*) } in [!ZX]*) echo "$pid" ;; esac
+  done
+}
 stop() {
   kill -s "$signal" -- "$target"
   clock
   end=$((now + grace))
   while [ "$now" -lt "$end" ] && runs; do sleep 0.05; clock; done
   kill -s KILL -- "-$group"
+  [ "$limit" != 0 ] || return
+  kill -s TERM $(strays)
+  while [ "$now" -lt "$end" ] && [ -n "$(strays)" ]; do sleep 0.05; clock; done
+  kill -s KILL $(strays)
 }
 for program; do
   load "$program" && for pipe in $pipes; do cat "/proc/self/fd/$pipe" & done
@@ -129,7 +138,8 @@ impl Display for Guarded {
         let centiseconds = (self.how.grace.as_millis() / 10).min(u32::MAX.into());
 
         write!(f, "{group},{ward},{stage},{target},{signal},{centiseconds},")?;
-        self.pipes().try_for_each(|pipe| write!(f, "{pipe} "))
+        self.pipes().try_for_each(|pipe| write!(f, "{pipe} "))?;
+        write!(f, ",{}", self.process.mark)
     }
 }
 
