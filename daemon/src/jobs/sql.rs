@@ -1,5 +1,6 @@
 //! Jobs in a [database](crate::database) of either engine.
 
+mod restored_copy;
 mod writes;
 
 use std::{ops::Range, path::Path};
@@ -103,7 +104,9 @@ impl SqlJobs {
     /// # Errors
     /// Fails with a message of one line that says what to do.
     pub(crate) fn open(path: &Path) -> Result<Self, StoreError> {
-        Ok(Self::on(Box::new(Sqlite::open(path, &SCHEMA)?)))
+        let mut db = Sqlite::open(path, &SCHEMA)?;
+        restored_copy::hold_jobs_if_copied(&mut db, path)?;
+        Ok(Self::on(Box::new(db)))
     }
 
     #[cfg(test)]

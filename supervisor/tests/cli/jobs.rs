@@ -188,6 +188,37 @@ async fn a_pipe_is_stored_as_it_comes_and_goes_on_with_the_flags_that_are_named(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_of_the_data_directory_holds_jobs_that_must_not_be_repeated_and_the_original_does_not() {
+    with_site("", async |site, supervisor| {
+        ok(site, &format!("job add {METHOD} --in 1h")).await;
+        ok(site, &format!("job add {METHOD} --in 1h --repeatable")).await;
+        supervisor.killed().await;
+        let data = site.path("data");
+        let backup = site.path("backup");
+        assert!(std::process::Command::new("cp").args(["-a", &data, &backup]).status().unwrap().success());
+
+        let original = site.supervisor(&[]).await;
+        assert_eq!([count(site, "waiting").await, count(site, "held").await], [2, 0]);
+        original.killed().await;
+
+        fs::remove_dir_all(&data).unwrap();
+        fs::rename(&backup, &data).unwrap();
+        let restored = site.supervisor(&[]).await;
+        assert_eq!([count(site, "waiting").await, count(site, "held").await], [1, 1]);
+
+        ok(site, &format!("job add {METHOD} --in 1h")).await;
+        restored.killed().await;
+        let _supervisor = site.supervisor(&[]).await;
+        assert_eq!(
+            [count(site, "waiting").await, count(site, "held").await],
+            [2, 1],
+            "it is the original now"
+        );
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restore_holds_jobs_that_must_not_be_repeated_and_a_move_does_not() {
     with_site("", async |site, supervisor| {
         ok(site, "job limit q --concurrency 1").await;
