@@ -4,6 +4,7 @@ use std::{
     env,
     error::Error as _,
     fmt, fs,
+    net::IpAddr,
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     sync::{Arc, Once},
@@ -11,6 +12,7 @@ use std::{
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use nix::unistd::{User, geteuid};
+use tokio::net::lookup_host;
 use tokio_postgres::{
     Client, Config, Connection, Socket,
     config::{ChannelBinding, SslMode, SslNegotiation, TargetSessionAttrs},
@@ -92,7 +94,7 @@ impl Address {
             warning: Once::new(),
         };
         // A file that is wrong from the start is a mistake, and no reason to wait.
-        Tls::read(&parts.settings)?;
+        Tls::read(&parts.settings, &[])?;
         parts.hosts.iter().try_for_each(|host| parts.password(host).map(drop))?;
         Ok(Self(Arc::new(parts)))
     }
@@ -104,14 +106,13 @@ impl Address {
             let unheeded = settings.unheeded.join(", ");
             warning.call_once(|| tracing::warn!(target: "wardkeep::database::postgres::address", "store: not supported, and without effect: {unheeded}"));
         }
-        let tls = Tls::read(settings).map_err(StoreError)?;
         let is_named = settings.get("host").or(settings.get("hostaddr")).is_some();
         let socket = hosts
             .first()
             .filter(|host| !is_named && Path::new(&format!("{SOCKETS}/.s.PGSQL.{}", host.port)).exists());
         let socket = socket.map(|host| Host { name: SOCKETS.to_owned(), ..host.clone() });
         let mut attempts =
-            FuturesUnordered::from_iter(hosts.iter().chain(&socket).map(|host| self.0.connect(host, &tls)));
+            FuturesUnordered::from_iter(hosts.iter().chain(&socket).map(|host| self.0.connect(host)));
         let mut failures = Vec::new();
         while let Some(attempt) = attempts.next().await {
             match attempt {
@@ -142,12 +143,21 @@ impl Parts {
         Ok(self.settings.get("password").map(str::to_owned).or_else(listed))
     }
 
-    async fn connect(&self, host: &Host, tls: &Tls) -> Result<Connected, String> {
+    async fn connect(&self, host: &Host) -> Result<Connected, String> {
+        let addresses = addresses_of(host).await?;
+        let tls = Tls::read(&self.settings, &addresses)?;
+
         let mut config = self.common.clone();
         // Like libpq, which does not encrypt what stays on this machine.
         let mode = if host.name.starts_with('/') { SslMode::Disable } else { tls.mode };
-        config.host(&host.name).port(host.port).ssl_mode(mode);
-        host.ip.map(|ip| config.hostaddr(ip));
+        config.port(host.port).ssl_mode(mode);
+        if addresses.is_empty() {
+            config.host(&host.name);
+        }
+        // A second look-up could give other addresses than those that have decided on TLS.
+        for address in addresses {
+            config.host(&host.name).hostaddr(address);
+        }
         self.password(host)?.map(|password| config.password(password));
         match config.connect(tls.connector.clone()).await {
             // The server may want this user without TLS, or have a kind of TLS that we do not speak.
@@ -158,9 +168,28 @@ impl Parts {
                     (first, second) => format!("{first}; without TLS: {second}"),
                 })
             }
+            Err(error) if tls.is_due_to_address && is_of_tls(&error) => Err(format!(
+                "{}; a database at a public address needs a trusted certificate: add sslrootcert=FILE to the URL, or sslmode=prefer to do without",
+                line(&error)
+            )),
             connected => connected.map_err(|error| line(&error)),
         }
     }
+}
+
+/// None for the folder of a socket.
+async fn addresses_of(host: &Host) -> Result<Vec<IpAddr>, String> {
+    if host.ip.is_some() || host.name.starts_with('/') {
+        return Ok(Vec::from_iter(host.ip));
+    }
+    let found = lookup_host((&*host.name, host.port)).await;
+    let found = found.map_err(|error| format!("error connecting to server: {error}"))?;
+    Ok(found.map(|address| address.ip()).collect())
+}
+
+/// The library has no kinds of errors that a caller could ask for.
+fn is_of_tls(error: &tokio_postgres::Error) -> bool {
+    error.to_string().contains("TLS")
 }
 
 /// What the server has said, or else the innermost cause.
@@ -194,6 +223,23 @@ mod tests {
         Address::with(url, None, variable)
     }
 
+    #[test]
+    fn by_default_the_certificate_is_checked_at_a_public_address_only() {
+        let verifies = |url: &str, addresses: &str| {
+            let addresses = Vec::from_iter(addresses.split(' ').map(|it| it.parse().unwrap()));
+            Tls::read(&parse(url, &[]).unwrap().0.settings, &addresses).unwrap().verifies
+        };
+        for private in
+            ["127.0.0.1 ::1", "10.1.2.3", "172.18.0.2", "100.101.0.1", "fd00::1", "::ffff:192.168.0.1"]
+        {
+            assert!(!verifies("postgres://a@db/b", private), "{private}");
+        }
+        for public in ["203.0.113.7", "2001:db8::1", "10.1.2.3 203.0.113.7", "100.128.0.1"] {
+            assert!(verifies("postgres://a@db/b", public), "{public}");
+            assert!(!verifies("postgres://a@db/b?sslmode=prefer", public), "{public}");
+        }
+    }
+
     fn password(address: &Address) -> String {
         address.0.password(&address.0.hosts[0]).unwrap().unwrap()
     }
@@ -204,7 +250,7 @@ mod tests {
             parse("postgres://ana:se/c%40ret@a,b:6/fleet?sslmode=require&application_name=x", &[]).unwrap();
         assert_eq!(format!("{address} {address:?}"), ["postgres://ana@a:5432,b:6/fleet"; 2].join(" "));
         assert_eq!(password(&address), "se/c@ret");
-        assert_eq!(Tls::read(&address.0.settings).unwrap().mode, SslMode::Require);
+        assert_eq!(Tls::read(&address.0.settings, &[]).unwrap().mode, SslMode::Require);
     }
 
     #[test]

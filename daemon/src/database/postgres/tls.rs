@@ -1,6 +1,6 @@
 //! TLS to PostgreSQL, with libpq's `sslmode`, `sslrootcert`, `sslcert` and `sslkey`.
 
-use std::{path::Path, sync::Arc};
+use std::{net::IpAddr, path::Path, sync::Arc};
 
 use rustls::{
     ClientConfig,
@@ -18,14 +18,33 @@ pub(super) struct Tls {
     pub(super) mode: SslMode,
     /// Whether the server's certificate is checked.
     pub(super) verifies: bool,
+    /// It is checked only because the server's address is public.
+    pub(super) is_due_to_address: bool,
     pub(super) connector: MakeRustlsConnect,
+}
+
+/// Whether only a private network leads to this address.
+fn is_private(address: &IpAddr) -> bool {
+    match address.to_canonical() {
+        IpAddr::V4(ip) => {
+            // 100.64.0.0/10, which VPNs use.
+            let is_shared = matches!(ip.octets(), [100, 64..128, ..]);
+            ip.is_loopback() || ip.is_unspecified() || ip.is_private() || ip.is_link_local() || is_shared
+        }
+        IpAddr::V6(ip) => {
+            ip.is_loopback() || ip.is_unspecified() || ip.is_unique_local() || ip.is_unicast_link_local()
+        }
+    }
 }
 
 impl Tls {
     /// If there are roots, the server's certificate is checked in every mode. Its name is checked with `verify-full`,
-    /// which is the default if `sslrootcert` is given.
-    pub(super) fn read(settings: &Settings) -> Result<Self, String> {
-        let default = if settings.get("sslrootcert").is_some() { "verify-full" } else { "prefer" };
+    /// which is the default if `sslrootcert` is given, or if one of the server's `addresses` is public.
+    pub(super) fn read(settings: &Settings, addresses: &[IpAddr]) -> Result<Self, String> {
+        let has_roots = settings.get("sslrootcert").is_some();
+        let is_due_to_address =
+            !has_roots && settings.get("sslmode").is_none() && !addresses.iter().all(is_private);
+        let default = if has_roots || is_due_to_address { "verify-full" } else { "prefer" };
         let name = settings.get("sslmode").unwrap_or(default);
         let mode = match name {
             "disable" => SslMode::Disable,
@@ -40,7 +59,8 @@ impl Tls {
         let file = |key, default| settings.file(key, default).filter(|_| mode != SslMode::Disable);
         // With `prefer`, libpq goes on without TLS if the check fails. So roots that nobody has named protect nothing.
         let source = file("sslrootcert", ".postgresql/root.crt")
-            .filter(|_| mode == SslMode::Require || settings.get("sslrootcert").is_some());
+            .filter(|_| mode == SslMode::Require || has_roots)
+            .or_else(|| is_due_to_address.then(|| "system".into()));
         let roots = match &source {
             Some(file) if file == Path::new("system") => system_roots(name)?,
             Some(file) => certificates(settings, file)?,
@@ -74,7 +94,7 @@ impl Tls {
         };
         config.enable_sni = settings.get("sslsni") != Some("0");
         config.alpn_protocols = vec![b"postgresql".to_vec()];
-        Ok(Self { mode, verifies, connector: MakeRustlsConnect::new(config) })
+        Ok(Self { mode, verifies, is_due_to_address, connector: MakeRustlsConnect::new(config) })
     }
 }
 
