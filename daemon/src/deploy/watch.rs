@@ -18,14 +18,12 @@ use wardkeep_report::{
     releases::others_fail_too,
     services::short_method,
 };
+use wardkeep_server::deploys::FAILURES_TO_SUSPECT;
 
 use super::kept_release::kept;
 
 /// One restart may be an accident.
 const RESTARTS: u32 = 2;
-
-/// So may two failed calls.
-const FAILURES: u64 = 3;
 
 /// The least time between two checks. Each gives some calls to the earlier release.
 const CHECK_INTERVAL: Duration = Duration::from_mins(1);
@@ -75,7 +73,7 @@ fn methods(ward: &Ward) -> impl Iterator<Item = &CallResults> {
 }
 
 fn fails_now(method: &CallResults) -> bool {
-    method.failing_since.is_some() || u64::from(method.failed_in_a_row) >= FAILURES
+    method.failing_since.is_some() || method.failed_in_a_row >= FAILURES_TO_SUSPECT
 }
 
 /// The paths of the methods of a service that fail now.
@@ -123,11 +121,12 @@ impl Watch {
             for method in methods(ward).filter(|it| !deploy.failed_before.contains(&it.name)) {
                 let before = self.at_start.get(&(ward.node.clone(), method.name.clone())).copied();
                 let Totals { answers, failures } = Totals::of(method).since(before.unwrap_or_default());
-                if !fails_now(method) || failures < FAILURES {
+                if !fails_now(method) || failures < u64::from(FAILURES_TO_SUSPECT) {
                     continue;
                 }
-                // It has worked with this release, so the cause is likely elsewhere. Only a canary could tell at no cost.
-                if answers > 0 && deploy.stops_first && !is_asked_for(deploy) {
+                // It has worked with this release, so the cause is likely elsewhere. If that is in an only process, a new
+                // one of any release would do better.
+                if answers > 0 && has_one_process(deploy, fleet) && !is_asked_for(deploy) {
                     return Vec::new();
                 }
                 failing.insert(method.name.clone());
@@ -135,6 +134,11 @@ impl Watch {
         }
         failing.into_iter().collect()
     }
+}
+
+fn has_one_process(deploy: &Deploy, fleet: &Fleet) -> bool {
+    let copies = wards(&deploy.targets, deploy.to_release, fleet).filter_map(|ward| ward.copies.as_ref());
+    deploy.stops_first || copies.map(|it| it.wanted).sum::<u32>() == 1
 }
 
 fn is_asked_for(deploy: &Deploy) -> bool {
@@ -153,4 +157,49 @@ fn crashes(deploy: &Deploy, fleet: &Fleet) -> Option<String> {
         wards(&deploy.targets, deploy.to_release, fleet).chain(wards(followers, deploy.to_release, fleet));
     let ward = watched.find(keeps_ending)?;
     Some(format!("the processes of {} keep failing", path(ward)))
+}
+
+#[cfg(test)]
+mod tests {
+    use wardkeep_proto::v1::{Copies, DeployRequest, Results, WardRelease, WardReleases, WardSpec};
+
+    use super::*;
+
+    /// Whether a release is suspected when a method fails three times, after so many answers.
+    fn is_suspected(copies: u32, answers: u64) -> bool {
+        let deploy = Deploy {
+            request: Some(DeployRequest { ward: "web".into(), ..Default::default() }),
+            targets: vec![DeployTarget { node: "n".into(), ward: "web".into(), ..Default::default() }],
+            to_release: 2,
+            ..Default::default()
+        };
+        let fleet = |answers: u64, failures: u32| {
+            let method = CallResults {
+                name: "POST /".into(),
+                calls_total: answers + u64::from(failures),
+                failures_total: failures.into(),
+                failed_in_a_row: failures,
+                ..Default::default()
+            };
+            let kept = Some(WardRelease { number: 2, ..Default::default() });
+            let releases = Some(Box::new(WardReleases { kept, ..Default::default() }));
+            let ward = Ward {
+                node: "n".into(),
+                spec: Some(WardSpec { name: "web".into(), ..Default::default() }),
+                state: WardState::Running.into(),
+                copies: Some(Copies { wanted: copies, releases, ..Default::default() }),
+                results: Some(Results { methods: vec![method], ..Default::default() }),
+                ..Default::default()
+            };
+            Fleet { wards: vec![ward], ..Default::default() }
+        };
+        Watch::begin(&deploy, &fleet(0, 0)).suspicion(&deploy, &fleet(answers, 3), Utc::now()).is_some()
+    }
+
+    #[test]
+    fn an_only_process_that_breaks_after_good_work_says_nothing_about_its_release() {
+        assert!(!is_suspected(1, 10));
+        assert!(is_suspected(1, 0));
+        assert!(is_suspected(2, 10));
+    }
 }

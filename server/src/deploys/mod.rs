@@ -12,6 +12,9 @@ use wardkeep_proto::{
     v1::{Deploy, DeployOutcome, DeployRequest, DeployStage, UndoCheck},
 };
 
+/// A watch suspects a release after so many failed calls of a method. Two may be an accident.
+pub const FAILURES_TO_SUSPECT: u32 = 3;
+
 /// What a deploy is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Subject<'a> {

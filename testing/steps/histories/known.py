@@ -3,11 +3,7 @@
 import re
 
 # A sentence about each fault, and a pattern for "WHAT: DETAIL" of the promises that it breaks.
-KNOWN: dict[str, str] = {
-    "the watch takes an only copy that breaks for a bad release": (
-        r"(release is not as asked|of worker is stopped for no reason): .*\[.*break copy"
-    ),
-}
+KNOWN: dict[str, str] = {}
 
 
 def fault_behind(broken):

@@ -24,7 +24,7 @@ use wardkeep_report::{
     format::{now, one_line},
     names::short_name,
 };
-use wardkeep_server::deploys::undo_check;
+use wardkeep_server::deploys::{FAILURES_TO_SUSPECT, undo_check};
 
 use super::changes;
 use crate::cli::change::ask;
@@ -244,5 +244,7 @@ fn fails_right_after(deploy: &Deploy, fleet: &Fleet) -> bool {
     let wards = fleet.wards.iter().filter(|it| short_name(it) == deploys::subject(deploy));
     let mut methods = wards.flat_map(|it| &it.results).flat_map(|it| &it.methods);
     let is_recent = date(deploy.stage_since).is_some_and(|ended| now(fleet) < ended + WAIT_FOR_WATCH);
-    is_recent && methods.any(|it| it.failed_in_a_row >= 3 && !deploy.failed_before.contains(&it.name))
+    is_recent
+        && methods
+            .any(|it| it.failed_in_a_row >= FAILURES_TO_SUSPECT && !deploy.failed_before.contains(&it.name))
 }
