@@ -1,6 +1,6 @@
 //! Which requests the guard passes on to the engine. Pure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bollard::models::{ContainerCreateBody, HostConfig};
 use http::Method;
@@ -14,8 +14,10 @@ use crate::{
 /// What a request would do. All others are refused.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Action<'a> {
-    /// It lists containers or events, shows an image or an `Exec`, or changes our own tags. It is not limited to the project.
+    /// It lists events, shows an image or an `Exec`, or changes our own tags. It is not limited to the project.
     Harmless,
+    /// It lists containers.
+    List,
     /// It shows a container. The second part is what follows the ID.
     Read(&'a str, &'a str),
     /// It starts, stops, renames or removes one.
@@ -41,9 +43,8 @@ pub(super) fn action<'a>(method: &Method, path: &'a str, query: &str) -> Option<
     }
 
     match (method.as_str(), &parts[..]) {
-        ("GET", ["version" | "events"] | ["containers", "json"] | ["images" | "exec", .., "json"]) => {
-            Some(Action::Harmless)
-        }
+        ("GET", ["version" | "events"] | ["images" | "exec", .., "json"]) => Some(Action::Harmless),
+        ("GET", ["containers", "json"]) => Some(Action::List),
         ("GET", ["containers", id, what @ ("json" | "logs" | "stats")]) => Some(Action::Read(id, what)),
         ("POST", ["containers", id, what @ ("start" | "stop" | "restart" | "unpause" | "rename")]) => {
             Some(Action::Change(id, what))
@@ -72,6 +73,17 @@ pub(super) struct Scope {
 }
 
 impl Scope {
+    /// The query of a list of containers, with a filter that leaves only those of the project.
+    pub(super) fn list_query(&self, query: &str) -> Option<String> {
+        let mut pairs: BTreeMap<String, String> = serde_urlencoded::from_str(query).ok()?;
+        let mut filters: BTreeMap<String, Vec<String>> =
+            serde_json::from_str(pairs.get("filters").map_or("{}", String::as_str)).ok()?;
+        // A container needs all of these labels.
+        filters.entry("label".to_owned()).or_default().push(format!("{PROJECT}={}", self.project));
+        pairs.insert("filters".to_owned(), serde_json::to_string(&filters).ok()?);
+        serde_urlencoded::to_string(pairs).ok()
+    }
+
     pub(super) fn may_read(&self, container: &Known) -> bool {
         container.label(PROJECT) == Some(&self.project)
     }
@@ -149,6 +161,18 @@ mod tests {
         ] {
             assert_eq!(of(refused), None, "{refused}");
         }
+    }
+
+    #[test]
+    fn a_list_has_only_the_containers_of_the_project() {
+        let filters = |query| {
+            let pairs: BTreeMap<String, String> =
+                serde_urlencoded::from_str(&scope().list_query(query).unwrap()).unwrap();
+            serde_json::from_str::<Value>(&pairs["filters"]).unwrap()
+        };
+        let own = format!("{PROJECT}=shop");
+        assert_eq!(filters("all=true"), json!({ "label": [own] }));
+        assert_eq!(filters(r#"filters={"label":["a"]}"#), json!({ "label": ["a", own] }));
     }
 
     #[test]

@@ -106,10 +106,14 @@ impl Guard {
         let (head, body) = request.into_parts();
         let body = Limited::new(body, MAX_BODY_BYTES).collect().await.map_err(failed)?.to_bytes();
         let (version, path) = without_version(head.uri.path());
-        let query = head.uri.query().unwrap_or_default();
+        let mut query = head.uri.query().unwrap_or_default().to_owned();
 
-        let (path, json) = match action(&head.method, path, query).ok_or_else(Refusal::forbidden)? {
+        let (path, json) = match action(&head.method, path, &query).ok_or_else(Refusal::forbidden)? {
             Action::Harmless => (path.to_owned(), None),
+            Action::List => {
+                query = self.scope.list_query(&query).ok_or_else(Refusal::forbidden)?;
+                (path.to_owned(), None)
+            }
             Action::Read(id, what) => (path_of(&self.readable(id).await?, what), None),
             Action::Change(id, what) => (path_of(&self.changeable(id).await?, what), None),
             Action::Exec(id) => {
