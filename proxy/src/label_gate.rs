@@ -12,13 +12,10 @@ use tonic::{Code, Status, body::Body, transport::server::TcpConnectInfo};
 use wardkeep_client::{Member, Offer};
 use wardkeep_containers::Compose;
 use wardkeep_node::outgoing::CopyCalls;
-use wardkeep_proto::{
-    patterns::ANY_SERVICE,
-    protocol::{grpc::is_grpc, http::ward_of},
-};
+use wardkeep_proto::protocol::{grpc::is_grpc, http::ward_of};
 use wardkeep_server::well_formed::service_of;
 
-use crate::{http::only_grpc, route::Router};
+use crate::{http::only_grpc, public_ward::offer_for, route::Router};
 
 /// For so long after a port has got its wards, gRPC calls wait until those have said what they serve.
 const WAIT_FOR_START: Duration = Duration::from_secs(30);
@@ -78,17 +75,16 @@ fn admit(wards: &[String], members: &[Member], request: &Request<Body>) -> Resul
     let (service, of_grpc) =
         (service_of(request), offers(members).filter(|it| ward_of(&it.service).is_none()));
     let is_here = |offer: &Offer| wards.contains(&offer.ward);
-    let offering = |service: &str| of_grpc.clone().find(|it| it.service == service);
     let is_allowed = match service {
-        _ if wards.is_empty() => false,
+        _ if wards.is_empty() || ward_of(service).is_some() => false,
         "grpc.health.v1.Health" => !request.uri().path().ends_with("/List"),
         // It describes the services of all ports.
         _ if service.starts_with("grpc.reflection.") => of_grpc.clone().all(is_here),
-        _ => offering(service).or_else(|| offering(ANY_SERVICE)).is_some_and(is_here),
+        _ => offer_for(service, members).is_some_and(|(_, offer)| is_here(offer)),
     };
     if is_allowed {
         Ok(())
-    } else if offering(service).is_none()
+    } else if !of_grpc.clone().any(|it| it.service == service)
         && wards.iter().any(|ward| !of_grpc.clone().any(|it| it.ward == *ward))
     {
         Err(Status::unavailable("a service on this port has not been ready yet"))

@@ -22,6 +22,7 @@ mod learn;
 mod members;
 pub mod metrics;
 mod port;
+mod public_ward;
 mod queues;
 mod quick_stop;
 mod reflection;
@@ -264,8 +265,8 @@ pub async fn run(
     }
     let (stop, calls) = (CancellationToken::new(), directory.map(|_| Arc::<CopyCalls>::default()));
     let public_ward = file.unnamed_wards.first().zip(own_member);
-    let public_ward =
-        public_ward.map(|(ward, node)| route::PublicWard { ward: ward.clone(), node: node.name.clone() });
+    let public_ward = public_ward
+        .map(|(ward, node)| public_ward::PublicWard { ward: ward.clone(), node: node.name.clone() });
     let standalone = Standalone {
         is_shared,
         entrance: is_entrance.then_some(attempt::Entrance { is_joined }),

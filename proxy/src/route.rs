@@ -37,6 +37,7 @@ use super::{
     entrance,
     health::ProxyHealth,
     learn::{self, Known},
+    public_ward::PublicWard,
     queues::Queues,
     reflection::PlainServers,
     requests::{Recording, Records},
@@ -117,13 +118,6 @@ pub(super) struct Standalone {
     /// Counts its calls for the supervisor, if it has one.
     pub(super) calls: Option<Arc<CopyCalls>>,
     pub(super) records: Option<Arc<Records>>,
-}
-
-/// The only ward of an entrance's file. Other wards of the fleet are not public.
-pub(super) struct PublicWard {
-    pub(super) ward: String,
-    /// The entrance's own. The ward may get another name there.
-    pub(super) node: String,
 }
 
 impl Router {
@@ -325,15 +319,6 @@ impl Router {
         Ok(())
     }
 
-    fn is_of_inner_ward(&self, service: &str) -> bool {
-        let Some(PublicWard { ward, node }) = &self.standalone.public_ward else { return false };
-        let members = self.channel.members().borrow().clone();
-        let offers = members.iter().flat_map(|member| member.offers.iter().map(move |offer| (member, offer)));
-        let offering = |service: &str| offers.clone().find(|(_, offer)| offer.service == service);
-        let found = offering(service).or_else(|| offering(ANY_SERVICE));
-        found.is_some_and(|(member, offer)| offer.ward != *ward && member.name != *node)
-    }
-
     /// Finds out whether calls to a service can be passed on.
     async fn admit(&self, service: &str) -> Result<(), Refusal> {
         let is_listed = self.services.iter().any(|listed| listed == service);
@@ -346,7 +331,9 @@ impl Router {
             return Err(Refusal::NotServed(service.to_owned()));
         }
         learn::until_settled(&self.known, service).await;
-        if self.is_of_inner_ward(service) {
+        if let Some(public) = &self.standalone.public_ward
+            && public.excludes(service, &self.channel.members().borrow())
+        {
             return Err(Refusal::NotServed(service.to_owned()));
         }
 
