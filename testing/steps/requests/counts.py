@@ -80,7 +80,9 @@ class Site(contextlib.ExitStack):
     def start(self, flags: list[str]) -> None:
         self.enter_context(contextlib.chdir(self.enter_context(tempfile.TemporaryDirectory())))
         line = [WARDKEEP, self.command, *flags, "--listen", self.address, "--http-listen", self.metrics]
-        line += ["--access-log=access.log", "--protocol=http" if self.protocol == "http" else "--safe=*/GET"]
+        line += ["--access-log=access.log"]
+        # The IDs of carts look like tokens.
+        line += ["--protocol=http", "--safe=/carts/*"] if self.protocol == "http" else ["--safe=*/GET"]
         if self.command == "up":
             self.enter_context(running([*line, "--copies=3", "--", *SERVER, self.protocol]))
             wait_for("three copies", lambda: "3 of 3" in output("ward", "show", "app"))
