@@ -97,8 +97,10 @@ impl Scanner {
 pub(crate) struct Strays(Vec<Marked>);
 
 impl Strays {
-    pub(crate) fn pids(&self) -> Vec<i32> {
-        self.0.iter().map(|it| it.pid).collect()
+    /// The name of the first one that still runs. It has usually started the others.
+    pub(crate) fn name(&self) -> Option<String> {
+        let first = self.0.iter().find(|it| it.runs())?;
+        Some(Process::new(first.pid).ok()?.stat().ok()?.comm)
     }
 
     pub(crate) fn signal(&self, signal: Signal) {

@@ -211,9 +211,9 @@ impl Process {
         let ended = loop {
             tokio::select! {
                 status = running.child.wait() => {
-                    running.stop_strays(spec.grace).await;
+                    let daemon = running.stop_daemon(spec.grace).await;
                     running.finish(output).await;
-                    break self.checks.run.failure().classify_exit(status, || tail.last_words(self.checks.source()));
+                    break self.checks.run.failure().classify_exit_with(daemon, status, || tail.last_words(self.checks.source()));
                 }
                 () = &mut output => {}
                 (grace, failure) = &mut has_to_end => {

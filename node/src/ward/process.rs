@@ -14,7 +14,7 @@ use std::{
 use futures_util::{FutureExt as _, future::FusedFuture};
 use nix::sys::signal::Signal;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use wardkeep_proto::{Error, v1};
+use wardkeep_proto::{Error, text::clean, v1};
 use wardkeep_server::upgrade;
 use wardkeep_steward::{Restart, WardSpec};
 
@@ -24,7 +24,7 @@ use crate::{
     outgoing::way_out::Port,
     process::{
         Group, LastWords, Message, Program, Socket, StartError, Tail, child::Child, group_emptied, inspect,
-        oom_score, output,
+        oom_score, output, strays::Strays,
     },
     ward::{Ended, Incarnation, NotifyState, StopOrder, StopSignal, health, stop_order},
 };
@@ -206,13 +206,18 @@ pub(crate) async fn run(
     match outcome {
         Outcome::Ended(status) => {
             // A program that runs once may be there to start a daemon.
-            let is_done =
-                spec.restart != Restart::Permanent && status.as_ref().is_ok_and(ExitStatus::success);
-            if !is_done {
-                running.stop_strays(grace).await;
-            }
+            let is_done = status.as_ref().is_ok_and(|status| program.ended_well(*status));
+            let daemon = if is_done && spec.restart != Restart::Permanent {
+                running.warn_of_daemon().await;
+                None
+            } else {
+                running.stop_daemon(grace).await
+            };
             running.finish(output).await;
-            failure.classify_exit(status, || tail.last_words(source))
+            match daemon {
+                Some(daemon) if is_done => failure.ended_before(&daemon),
+                daemon => failure.classify_exit_with(daemon, status, || tail.last_words(source)),
+            }
         }
         Outcome::Stop(order) => {
             let (stall, grace) = tokio::select! {
@@ -255,33 +260,42 @@ fn extended(by: Instant, time: Duration) -> Instant {
 }
 
 /// Asks the processes that have left a group to end, and waits for that.
-async fn terminate_strays(group: &Group, ward: &str) {
-    let strays = group.strays().await;
-    let pids = strays.pids();
-    if !pids.is_empty() {
-        tracing::info!(ward, ?pids, "stopping processes that have left the program's process group");
-        strays.signal(Signal::SIGTERM);
-        strays.ended().await;
-        // They may have started others meanwhile.
-        group.strays().await.signal(Signal::SIGKILL);
-    }
+async fn terminate(strays: &Strays, group: &Group) {
+    strays.signal(Signal::SIGTERM);
+    strays.ended().await;
+    // They may have started others meanwhile.
+    group.strays().await.signal(Signal::SIGKILL);
+}
+
+/// A process that had left the group of a program, and was stopped after the program's exit.
+pub(crate) struct StoppedDaemon {
+    name: String,
+    was_killed: bool,
+}
+
+fn daemon_killed(name: &str) -> NodeError {
+    NodeError::Killed { program: format!("its daemon {name}") }
 }
 
 impl Running<'_> {
     /// After the program has exited: stops what has left its group, which would otherwise run beside its next start.
-    pub(crate) async fn stop_strays(&self, grace: Duration) {
+    pub(crate) async fn stop_daemon(&self, grace: Duration) -> Option<StoppedDaemon> {
         self.group.signal(Signal::SIGKILL);
-        let ward = &*self.incarnation.ward;
-        if timeout(grace, terminate_strays(&self.group, ward)).await.is_err() {
-            let strays = self.group.strays().await;
-            strays.signal(Signal::SIGKILL);
-            for pid in strays.pids() {
-                tracing::warn!(
-                    ward,
-                    pid,
-                    "a process that had left the program's group was killed after its grace"
-                );
-            }
+        let strays = self.group.strays().await;
+        let name = strays.name()?;
+        self.incarnation.set_status(format!("has exited; waits for its daemon {name} to stop"));
+
+        let was_killed = timeout(grace, terminate(&strays, &self.group)).await.is_err();
+        if was_killed {
+            self.group.strays().await.signal(Signal::SIGKILL);
+        }
+        Some(StoppedDaemon { name, was_killed })
+    }
+
+    async fn warn_of_daemon(&self) {
+        if let Some(name) = self.group.strays().await.name() {
+            let ward = &*self.incarnation.ward;
+            tracing::warn!(ward, "its daemon {} runs on, and nothing watches or stops it", clean(&name));
         }
     }
 
@@ -309,13 +323,19 @@ impl Running<'_> {
         let mut by = Instant::now().checked_add(grace);
         let mut more_orders = true;
         let (child, group) = (&mut self.child, &self.group);
+        let mut daemon = None;
+        let awaited = &mut daemon;
         let mut ended = Box::pin(async move {
             drop(child.wait().await);
             // A start script ends at once. The program that it has started has got the signal, too.
             if !program.stops_children {
                 group_emptied(group.id()).await;
             }
-            terminate_strays(group, &incarnation.ward).await;
+            let strays = group.strays().await;
+            if let Some(name) = strays.name() {
+                *awaited = Some(name);
+                terminate(&strays, group).await;
+            }
         });
         let ended_well = loop {
             tokio::select! {
@@ -347,6 +367,7 @@ impl Running<'_> {
                 let _ = timeout(OUTPUT_TIMEOUT, &mut output).await;
             }
             let unclean_stop = match self.child.wait().await {
+                _ if !ended_well && let Some(name) = daemon => Some(daemon_killed(&name).into()),
                 _ if !ended_well => Some(NodeError::Killed { program: program.name() }.into()),
                 Ok(status) if !program.stopped_well(status) => {
                     Some(FailureReport { program, incarnation }.failed_stop(status, last_words()))
@@ -422,6 +443,32 @@ impl FailureReport<'_> {
         let why = output.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
         let error = NodeError::ProgramEnded { program, status: format!("{status}{why}") };
         Ended::new(v1::ExitKind::Failed).with_error(self.with_output(error.into(), output))
+    }
+
+    /// Like [`classify_exit`](Self::classify_exit), and tells if a daemon had to be killed.
+    pub(crate) fn classify_exit_with(
+        &self,
+        daemon: Option<StoppedDaemon>,
+        status: io::Result<ExitStatus>,
+        output: impl FnOnce() -> LastWords,
+    ) -> Ended {
+        let Some(killed) = daemon.filter(|it| it.was_killed).map(|it| daemon_killed(&it.name)) else {
+            return self.classify_exit(status, output);
+        };
+        let status = status.map_or_else(|error| error.to_string(), |status| status.to_string());
+        let error = NodeError::ProgramEnded {
+            program: self.program.name(),
+            status: format!("{status}, and {killed}"),
+        };
+        Ended::new(v1::ExitKind::Failed).with_error(self.with_output(error.into(), output()))
+    }
+
+    /// A permanent program has put itself in the background.
+    fn ended_before(&self, daemon: &StoppedDaemon) -> Ended {
+        let how = if daemon.was_killed { "killed" } else { "stopped" };
+        let status = format!("success, so its daemon {} was {how}; run it in the foreground", daemon.name);
+        let error = NodeError::ProgramEnded { program: self.program.name(), status };
+        Ended::new(v1::ExitKind::Failed).with_error(error.into())
     }
 
     fn failed_stop(&self, status: ExitStatus, output: LastWords) -> Error {

@@ -125,6 +125,25 @@ async fn a_daemon_that_a_program_has_started_gets_its_grace_and_never_runs_twice
 }
 
 #[tokio::test]
+async fn a_daemon_is_named_if_it_has_to_be_killed_or_its_program_does_not_wait_for_it() {
+    within(async {
+        let dir = tempfile::tempdir().unwrap();
+        let starts_deaf_daemon = "cd $D; rm -f $N; (setsid sh -c 'trap \"\" TERM; touch $N; exec sleep 1000' &); \
+            until test -e $N; do sleep 0.01; done";
+        let wards = [("crashes", "exit 3"), ("returns", "exit 0")].map(|(name, end)| {
+            let program = sh(&format!("{starts_deaf_daemon}; {end}")).env("D", dir.path()).env("N", name);
+            Ward::process(name, program).grace(Duration::from_millis(100))
+        });
+        let node = node(wards).await;
+        for (ward, part) in [("crashes", "exit status: 3, and its daemon s"), ("returns", "run it in the foreground")] {
+            node.until(|now| find(now, ward).status.contains(part)).await;
+        }
+        node.stop().await;
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn a_program_that_runs_once_may_leave_a_daemon() {
     within(async {
         let dir = tempfile::tempdir().unwrap();
