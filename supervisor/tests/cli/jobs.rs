@@ -195,7 +195,10 @@ async fn a_copy_of_the_data_directory_holds_jobs_that_must_not_be_repeated_and_t
         supervisor.killed().await;
         let data = site.path("data");
         let backup = site.path("backup");
-        assert!(std::process::Command::new("cp").args(["-a", &data, &backup]).status().unwrap().success());
+        let copy = |from: &str, to: &str| {
+            assert!(std::process::Command::new("cp").args(["-a", from, to]).status().unwrap().success());
+        };
+        copy(&data, &backup);
 
         let original = site.supervisor(&[]).await;
         assert_eq!([count(site, "waiting").await, count(site, "held").await], [2, 0]);
@@ -208,12 +211,18 @@ async fn a_copy_of_the_data_directory_holds_jobs_that_must_not_be_repeated_and_t
 
         ok(site, &format!("job add {METHOD} --in 1h")).await;
         restored.killed().await;
-        let _supervisor = site.supervisor(&[]).await;
+        copy(&data, &backup);
+        let again = site.supervisor(&[]).await;
         assert_eq!(
             [count(site, "waiting").await, count(site, "held").await],
             [2, 1],
             "it is the original now"
         );
+
+        again.killed().await;
+        copy(&format!("{backup}/."), &data);
+        let _overwritten = site.supervisor(&[]).await;
+        assert_eq!([count(site, "waiting").await, count(site, "held").await], [1, 2]);
     })
     .await;
 }
