@@ -169,7 +169,7 @@ impl Parts {
                 })
             }
             Err(error) if tls.is_due_to_address && is_of_tls(&error) => Err(format!(
-                "{}; a database at a public address needs a trusted certificate: add sslrootcert=FILE to the URL, or sslmode=prefer to do without",
+                "{}; a database at a public address needs TLS with a trusted certificate: name its authority with sslrootcert=FILE in the URL, or do without the check with sslmode=prefer",
                 line(&error)
             )),
             connected => connected.map_err(|error| line(&error)),

@@ -48,6 +48,11 @@ impl Trust {
         }
         let is_trusted = if self.roots.contains(own) {
             true
+        } else if server.tbs_certificate().issuer() == server.tbs_certificate().subject()
+            && is_authority(&server, 0)
+        {
+            // It has signed itself, as `openssl req -x509` makes it. The library would only object that it is an authority.
+            false
         } else if server.tbs_certificate().version() == Version::V1 {
             let all =
                 |list: &[CertificateDer<'_>]| Vec::from_iter(list.iter().filter_map(|it| parse(it).ok()));
