@@ -17,7 +17,7 @@ serve = { protocol = "http" }
 hosts = ["orders"]
 allow = ["client/*"]
 """
-PROJECT = PRIVATE_WARD + FILE
+PROJECT = PRIVATE_WARD + FILE.replace("services = [", 'services = ["orders", ')
 WHOLE_FLEET = "3 nodes, 12 wards"
 LEFT_OUT = "node c gets no calls from the entrances of machines that have joined"
 

@@ -34,6 +34,7 @@ safe = ["*/Read"]
 
 [proxy]
 listen = "0.0.0.0:8080"
+services = ["web", "cart", "shop.Api"]
 """
 WHOLE_FLEET = "3 nodes, 9 wards"
 # Of HTTP and of gRPC.

@@ -63,7 +63,7 @@ pub(super) fn check_public(proxy: &ProxyFile, listen: Option<&String>) -> Result
         return Ok(());
     }
     Err(format!(
-        "other machines can reach the entrance at {listen}, and it would serve all of {}; name what is public under [proxy], as in services = [\"shop.Front\"]",
+        "other machines can reach the entrance at {listen}, and it would serve all of {}; name the public gRPC services and HTTP wards under [proxy], as in services = [\"shop.Front\", \"web\"]",
         proxy.unnamed_wards.join(", ")
     ))
 }
