@@ -1,11 +1,11 @@
-"""A node and a proxy of an earlier release in a fleet of two `up`s: mixed.py WARDKEEP EARLIER_WARDKEEP"""
+"""A node and a proxy of the last release in a fleet of two `up`s: mixed.py WARDKEEP EARLIER_WARDKEEP"""
 
 import os
 import sys
 
 import grpc
 from helpers import until
-from lan import PATIENCE_SECONDS, check_says, machines, serves_from, step, visit
+from lan import PATIENCE_SECONDS, machines, serves_from, step, visit
 from site_and_callers import FILE
 
 # The old proxy has the certificate of a client, and calls this ward.
@@ -19,7 +19,6 @@ allow = ["client/*"]
 """
 PROJECT = PRIVATE_WARD + FILE.replace("services = [", 'services = ["orders", ')
 WHOLE_FLEET = "3 nodes, 12 wards"
-LEFT_OUT = "node c gets no calls from the entrances of machines that have joined"
 
 
 def install(machine, wardkeep):
@@ -67,14 +66,13 @@ def set_up(a, b, old_node, old_proxy):
 
 
 def serve(a, b, old_proxy):
-    step("each entrance reaches the nodes that it may")
+    step("each entrance reaches each node")
     serves_from(a, "abc")
     serves_from(old_proxy, "abc")
-    serves_from(b, "ab")
+    serves_from(b, "abc")
     calls_reach(a, "abc")
-    calls_reach(b, "ab")
+    calls_reach(b, "abc")
     assert {visit(entrance, host="orders")[0] for entrance in (a, b) for _ in range(10)} == {403}
-    check_says(a.run("wardkeep status"), LEFT_OUT)
 
     step("a job of a machine that has joined has that machine's rights")
     b.run("wardkeep job add shop.Api/Write '{}' --wait")
@@ -102,7 +100,7 @@ def upgrade(a, b, old_node, old_proxy, wardkeep):
     a.run("wardkeep upgrade -y")
     for entrance in a, b, old_proxy:
         serves_from(entrance, "abc")
-    until(lambda: "gets no calls" not in a.run("wardkeep status"), "the notice to end", 30)
+    a.until_well(WHOLE_FLEET)
 
 
 def main():
