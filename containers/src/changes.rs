@@ -21,7 +21,7 @@ use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture};
 use tokio::{
     io::{AsyncWriteExt as _, DuplexStream},
     sync::watch,
-    time::sleep,
+    time::{Instant, sleep},
 };
 use wardkeep_node::{
     containers::{Change, Container, DeployPlan, Engine, Role, Service, State, Usage},
@@ -85,7 +85,7 @@ impl Compose {
         let changed = match change {
             Change::Start => unless_absent(self.patient(container).start_container(id, None).await),
             Change::Restart => unless_absent(self.restart(container).await),
-            Change::Remove => self.remove(container).await,
+            Change::Remove => self.remove_unless_needed(container).await,
             Change::Replace(image) => self.start_successor(container, &image).await,
             Change::StopAndReplace(image) => self.stop_and_replace(container, &image).await,
             Change::StopFor(image) => self.stop_for_successor(container, &image).await.map(drop),
@@ -156,6 +156,37 @@ impl Compose {
             _ => {}
         }
         restarted
+    }
+
+    /// A `compose up` that finds a container and its successor takes one of them for surplus. If it removes the successor while the
+    /// old one stops, that one runs again. Otherwise the service would be left without a container.
+    async fn remove_unless_needed(&self, old: &Known) -> Result<(), Error> {
+        let is_successor = |it: &&Known| it.label(REPLACES) == Some(old.id());
+        let successor = self.project.lock().containers.values().find(is_successor).cloned();
+        if let Some(successor) = successor.filter(|_| old.state() == State::Running) {
+            unless_absent(self.patient(old).stop_container(old.id(), None).await)?;
+            if self.is_being_removed(&successor).await? {
+                return unless_absent(self.patient(old).start_container(old.id(), None).await);
+            }
+        }
+        self.remove(old).await
+    }
+
+    /// If it does not run, this waits for its end, and for the removal that Compose sends right after that.
+    async fn is_being_removed(&self, container: &Known) -> Result<bool, Error> {
+        let deadline = Instant::now() + container.stop_timeout() + REQUEST_TIMEOUT;
+        let mut has_ended = false;
+        while Instant::now() < deadline {
+            self.inspect(container.id()).await?;
+            match self.known(container.id()).map(|it| it.state()) {
+                None => return Ok(true),
+                Some(State::Stopping(_)) => {}
+                Some(state) if state.is_alive() || has_ended => break,
+                Some(_) => has_ended = true,
+            }
+            sleep(EVENTS_DELAY).await;
+        }
+        Ok(false)
     }
 
     async fn remove(&self, container: &Known) -> Result<(), Error> {

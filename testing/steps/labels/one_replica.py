@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs the project in shop/ with and without wardkeep, through the same everyday commands and faults.
 
-[COMPOSE="docker compose"] python3 one_replica.py [--steps 50] [--seed 1] [--later SECONDS] [sequence] [database] [first_check]
+[COMPOSE="docker compose"] python3 one_replica.py [--steps 50] [--seed 1] [--later SECONDS] [sequence] [database] [first_check] [surplus]
 
 It needs what replicas.py needs, Compose 2 or later, nginx, and the ports 8010 to 8012.
 """
@@ -74,7 +74,8 @@ class Shop(Project):
     def release(self):
         self.build()
         if self.has_wardkeep:
-            assert "Left on the old image: worker." in self.wardkeep("deploy web -y").stdout
+            # Later steps crash it on purpose, which a watch would blame on the release.
+            assert "Left on the old image: worker." in self.wardkeep("deploy web -y --watch 0s").stdout
         self.compose("up -d --no-deps worker" if self.has_wardkeep else "up -d")
 
     def start(self):
@@ -200,6 +201,23 @@ def first_check():
         print(f"a new container waits for its check, and not for its interval: {shop.status()[1]}", flush=True)
 
 
+def surplus():
+    """Removes the new container while the old one stops, as a `compose up -d` does that finds both."""
+    with Shop("surplus", 8012) as shop, concurrent.futures.ThreadPoolExecutor() as pool:
+        shop.start()
+        [old] = shop.containers("web")
+        shop.compose("exec -T web sh -c '>/stops-slowly'")
+        shop.build()
+        deploy = pool.submit(shop.wardkeep, "deploy web -y --allow-unproven", check=False)
+        until(lambda: "stopping" in shop.shell(f"docker logs {old}").stdout, "the stop of the old container", 200)
+        others = set(shop.containers("web")) - {old}
+        shop.shell(f"docker rm --force {' '.join(others)}")
+
+        deploy.result()
+        until(lambda: len(shop.containers("web", "--all")) == 1 and shop.sql("SELECT 1"), "one container that answers")
+        print("the service keeps a container if its successor is removed", flush=True)
+
+
 def make_nginx_image():
     nginx = shutil.which("nginx")
     script = f"""
@@ -216,9 +234,9 @@ parser = argparse.ArgumentParser()
 parser.add_argument("--steps", type=int, default=50)
 parser.add_argument("--seed", type=int, default=1)
 parser.add_argument("--later", type=int, default=60, help="when to begin to read `status`; it has a minute to be true")
-parser.add_argument("parts", nargs="*", default=["sequence", "database", "first_check"])
+parser.add_argument("parts", nargs="*", default=["sequence", "database", "first_check", "surplus"])
 given = parser.parse_args()
 if subprocess.run(["docker", "inspect", "shop-nginx"], capture_output=True, check=False).returncode:
     make_nginx_image()
 for part in given.parts:
-    {"sequence": sequence, "database": database, "first_check": first_check}[part]()
+    {"sequence": sequence, "database": database, "first_check": first_check, "surplus": surplus}[part]()

@@ -8,6 +8,7 @@ import signal
 import socketserver
 import sys
 import threading
+import time
 
 import psycopg
 
@@ -67,8 +68,15 @@ def migrate():
     sql(f"ALTER TABLE orders ADD IF NOT EXISTS of_{RELEASE} int")
 
 
+def terminate(*args):
+    if os.path.exists("/stops-slowly"):
+        print("stopping", flush=True)
+        time.sleep(5)
+    stop.set()
+
+
 stop = threading.Event()
-signal.signal(signal.SIGTERM, lambda *args: stop.set())
+signal.signal(signal.SIGTERM, terminate)
 signal.signal(signal.SIGUSR1, lambda *args: os._exit(1))
 signal.signal(signal.SIGUSR2, lambda *args: os._exit(0))
 {"web": web, "worker": worker, "migrate": migrate}[sys.argv[1]]()
