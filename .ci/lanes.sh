@@ -17,7 +17,7 @@ readonly LANES=(
   "workers: labels_workers"
   "full_machine: full_machine"
   "everyday: everyday"
-  "compilers: docs package macos lean bench api"
+  "compilers: docs package macos lean bench"
   "upgrade: upgrade"
   "in_place: in_place"
   "installs: tutorial deb"

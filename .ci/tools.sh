@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Installs what the steps of .ci/run need. That script, testing/releases/api.sh and deploy/release/build read this file.
+# Installs what the steps of .ci/run need. That script and deploy/release/build read this file.
 
 # Debian's packages, each after a program or folder that shows that it is installed.
 readonly PACKAGES=(

@@ -8,7 +8,6 @@ import json
 import re
 import shutil
 import socket
-import subprocess
 import sys
 import tempfile
 from pathlib import Path
@@ -82,10 +81,12 @@ def main() -> int:
             shutil.copy(file, HERE / commit)
     if commit not in releases():
         (HERE / "releases.txt").write_text("".join(f"{it}\n" for it in [*releases(), commit]))
-    if (HERE / "programs/freeze").exists() and not (HERE / "programs" / commit).exists():
-        subprocess.run([HERE / "programs/freeze", commit], cwd=ROOT, check=True)
+    # Only the interfaces of the last release are promised.
+    for earlier in releases()[:-1]:
+        for file in [*(HERE / earlier).glob("*.txt"), *(HERE / earlier).glob("*.binpb")]:
+            file.unlink()
     # A release has to keep its own promises. Otherwise the record depends on chance.
-    return check.run(binary, [commit], known=set())
+    return check.run(binary, [commit])
 
 
 if __name__ == "__main__":

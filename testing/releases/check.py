@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks that a binary and this checkout keep the promises of every recorded release. See README.md."""
+"""Checks that a binary and this checkout keep the interfaces of the last release, and open what each release has stored. See README.md."""
 
 import argparse
 import gzip
@@ -23,7 +23,7 @@ import sources
 import tour
 from lab import HERE, ROOT, Failure, Lab, releases
 
-# The findings of each check, by its name, such as `da87370 keys`.
+# The findings of each check, by its name, such as `da87370 jobs`.
 Findings = dict[str, list[str]]
 
 
@@ -49,15 +49,15 @@ def check_sources(release: str) -> Findings:
     }
 
 
-def check_input(binary: Path, names: list[str]) -> Findings:
+def check_input(binary: Path, release: str) -> Findings:
     with Lab(binary) as lab:
         lost = {"commands": commands.lost, "keys": keys.lost}
-        return {f"{it} {topic}": untrue(lost[topic](lab, recorded(it, topic))) for it in names for topic in lost}
+        return {f"{release} {topic}": untrue(lost[topic](lab, recorded(release, topic))) for topic in lost}
 
 
-def check_output(binary: Path, names: list[str]) -> Findings:
+def check_output(binary: Path, release: str) -> Findings:
     seen = tour.take(binary)
-    return {f"{it} {topic}": untrue(recorded(it, topic) - seen[topic]) for it in names for topic in tour.TOPICS}
+    return {f"{release} {topic}": untrue(recorded(release, topic) - seen[topic]) for topic in tour.TOPICS}
 
 
 def differences(was: Any, now: Any, path: str) -> Iterator[str]:
@@ -93,13 +93,14 @@ def guarded(name: str, check: Callable[[], Findings]) -> Findings:
         return {name: [f"stopped at output that it cannot read: {error!r}"]}
 
 
-def run(binary: Path, names: list[str], known: set[str]) -> int:
+def run(binary: Path, names: list[str]) -> int:
+    last = names[-1]
     checks: dict[str, Callable[[], Findings]] = {
-        "tour": partial(check_output, binary, names),
-        "commands and keys": partial(check_input, binary, names),
+        "tour": partial(check_output, binary, last),
+        "commands and keys": partial(check_input, binary, last),
+        "sources": partial(check_sources, last),
     }
     for release in names:
-        checks[f"{release} sources"] = partial(check_sources, release)
         # The first release has no jobs.
         if release != releases()[0]:
             checks[f"{release} jobs"] = partial(check_jobs, binary, release)
@@ -114,12 +115,8 @@ def run(binary: Path, names: list[str], known: set[str]) -> int:
         results = {name: found for it in pool.map(guarded, checks, checks.values()) for name, found in it.items()}
     failed = 0
     for name, found in sorted(results.items()):
-        lines = [f"{name}: {finding}" for finding in found]
-        problems = [line for line in lines if line not in known]
-        stale = sorted(it for it in known if it.startswith(f"{name}: ") and it not in lines)
-        problems += [f"{it} (not any more: remove it from known-differences.txt)" for it in stale]
-        print("\n".join(f"FAILED {line}" for line in problems) or f"ok     {name}")
-        failed += bool(problems)
+        print("\n".join(f"FAILED {name}: {finding}" for finding in found) or f"ok     {name}")
+        failed += bool(found)
     print(f"{len(results) - failed} passed, {failed} failed")
     return 1 if failed else 0
 
@@ -130,8 +127,7 @@ def main() -> int:
     binary = parser.parse_args().binary.resolve()
     # Otherwise SIGTERM would leave daemons behind.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    lines = (HERE / "known-differences.txt").read_text().splitlines()
-    return run(binary, releases(), {line for line in lines if line and not line.startswith("#")})
+    return run(binary, releases())
 
 
 if __name__ == "__main__":

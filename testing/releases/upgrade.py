@@ -88,14 +88,11 @@ class Cluster:
 
     def upgrade_supervisor(self, load: Load) -> None:
         before = self.runs()
-        # A supervisor of da87370 can stop before it sends a job that it has just taken. Those that run go on.
-        self.lab.run("job pause once")
         self.lab.stop("supervisor")
         load.await_progress(jobs=False)
         self.lab.supervise("--config supervisor.toml --data-dir data", binary=self.installed)
         self.expect_upgraded("supervisor")
         self.lab.await_wards({f"{node}/worker": "running" for node in self.nodes})
-        self.lab.run("job resume once")
         load.await_progress()
         self.expect_same(before, "the supervisor")
 
@@ -207,7 +204,7 @@ def main() -> int:
     args = parser.parse_args()
     # Otherwise SIGTERM would leave daemons behind.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    *earlier, last = releases()
+    last = releases()[-1]
     new, old = args.binary.resolve(), args.old.resolve() if args.old else build.binary_of(last)
     cases: dict[str, Callable[[], str]] = {
         f"from {last}, supervisor first": partial(under_load, last, old, new, supervisor_first=True),
@@ -215,8 +212,8 @@ def main() -> int:
         f"from {last}, three supervisors": partial(three_supervisors, old, new),
         f"HTTP from a proxy of {last}": partial(envelope.check, new, proxy=old, node=new),
         f"HTTP to a node of {last}": partial(envelope.check, new, proxy=new, node=old),
+        f"a node of {last}": partial(old_node, old, new),
     }
-    cases |= {f"a node of {release}": partial(old_node, build.binary_of(release), new) for release in earlier}
     failed = 0
     for name, case in cases.items():
         try:

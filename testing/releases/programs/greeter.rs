@@ -9,9 +9,9 @@ use self::pb::{
 };
 
 pub mod pb {
-    tonic::include_proto!("21f7b24d/greeter.v1");
+    tonic::include_proto!("greeter.v1");
 
-    pub const DESCRIPTORS: &[u8] = tonic::include_file_descriptor_set!("21f7b24d/greeter");
+    pub const DESCRIPTORS: &[u8] = tonic::include_file_descriptor_set!("greeter");
 }
 
 struct Polite;
