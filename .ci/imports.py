@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks the direction of imports inside each library crate, and log targets. ARCHITECTURE.md states the rules.
+"""Checks the direction of imports inside each library crate. ARCHITECTURE.md states the rules.
 
     .ci/imports.py
 
@@ -16,16 +16,15 @@ from pathlib import Path
 from typing import NamedTuple
 
 ROOT = Path(__file__).resolve().parent.parent
-# The parts of the crate `wardkeep`. They log under its name.
-PARTS = ["report", "config", "containers", "console", "proxy", "daemon"]
-CRATES = ["proto", "steward", "server", "client", "tls", "node", *PARTS, "supervisor"]
+CRATES = [
+    *("proto", "steward", "server", "client", "tls", "node"),
+    *("report", "config", "containers", "console", "proxy", "daemon", "supervisor"),
+]
 
 # Imports that may close a circle: (crate, importer, imported), and why.
 ALLOWED: dict[tuple[str, str, str], str] = {
     ("node", "ward", "serving"): "a program that serves gRPC is a kind of ward",
 }
-# Has the names of earlier releases. A module re-exports those that it once had, so imports of it close no circle.
-OLD_NAMES = "deprecated"
 # Modules that only these other modules may import. main.rs is a crate of its own, and may import all that is public.
 ONLY_FOR = {("supervisor", "cli"): ("serve",)}
 
@@ -219,7 +218,7 @@ def findings(crate: str) -> Iterator[str]:
         users = ONLY_FOR.get((crate, imported))
         if users is not None and importer not in users:
             yield f"{place}: {importer} imports {imported}; only main and {', '.join(users)} may"
-        elif imported != OLD_NAMES:
+        else:
             graph.setdefault(importer, {}).setdefault(imported, place)
     for importer, imported in (key[1:] for key in ALLOWED if key[0] == crate):
         closes_circle = shortest_way(graph, imported, importer)
@@ -229,17 +228,8 @@ def findings(crate: str) -> Iterator[str]:
         yield f"{crate}: a circle of imports: {circle}"
 
 
-def log_lines_without_target(crate: str) -> Iterator[str]:
-    for file in sorted((ROOT / crate / "src").rglob("*.rs")):
-        text = file.read_text(encoding="utf-8")
-        for match in re.finditer(r"\b(trace|debug|info|warn|error)!\((?!\s*target:)", text):
-            line = text.count("\n", 0, match.start()) + 1
-            yield f'{file.relative_to(ROOT)}:{line}: log filters need `target: "wardkeep::MODULE"` here'
-
-
 def main() -> int:
     found = [finding for crate in CRATES for finding in findings(crate)]
-    found += [finding for crate in PARTS for finding in log_lines_without_target(crate)]
     for finding in found:
         print(finding, file=sys.stderr)
     if not found:

@@ -119,7 +119,7 @@ impl ErrorReports {
     }
 }
 
-/// Whether the supervisor is of an earlier release, or does not let this caller change anything.
+/// Whether the supervisor does not let this caller change anything.
 pub(crate) fn is_refusal(status: &Status) -> bool {
-    matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated | Code::Unimplemented)
+    matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated)
 }

@@ -69,7 +69,6 @@ mod builder;
 mod call;
 mod codes;
 mod connection;
-mod deprecated;
 mod error;
 mod error_reports;
 mod jobs;
@@ -96,8 +95,6 @@ pub use wardkeep_proto::{
 
 #[doc(hidden)]
 pub use crate::connection::http_server::{HttpServer, NotReady};
-#[doc(hidden)]
-pub use crate::deprecated::*;
 pub use crate::{
     balance::pick::Diversity,
     builder::{ReplicatedBuilder, ReplicatedLayer},

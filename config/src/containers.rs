@@ -143,7 +143,7 @@ pub(super) fn add(entries: &mut Vec<WardEntry>, services: &[Labelled]) -> Result
     let mut of_services = Vec::from_iter(entries.extract_if(.., |entry| entry.command == [NO_COMMAND]));
     for Labelled { name, keys, is_ignored, engine } in services {
         if let Err(why) = check_name("service", name) {
-            tracing::warn!(target: "wardkeep::config::containers", "{why}; it is left alone");
+            tracing::warn!("{why}; it is left alone");
             continue;
         }
         let of_file = of_services.extract_if(.., |entry| entry.name == *name).next();
@@ -158,7 +158,7 @@ pub(super) fn add(entries: &mut Vec<WardEntry>, services: &[Labelled]) -> Result
             ));
         }
         for key in keys_of_processes(&entry) {
-            tracing::warn!(target: "wardkeep::config::containers", "ward {name}: {key} has no effect on containers; set that in the compose file");
+            tracing::warn!("ward {name}: {key} has no effect on containers; set that in the compose file");
         }
         entry.after.retain(|other| {
             services.iter().any(|it| it.name == *other) || entries.iter().any(|it| it.name == *other)

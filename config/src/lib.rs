@@ -156,7 +156,7 @@ fn warn_of_values(path: &Path, text: &str) {
 /// A daemon reads its file before it has a log.
 fn warn(text: &str) {
     if tracing::dispatcher::has_been_set() {
-        tracing::warn!(target: "wardkeep::config", "{text}")
+        tracing::warn!("{text}")
     } else {
         log_queue::write(format!("wardkeep: {text}\n").as_bytes())
     }

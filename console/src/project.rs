@@ -181,12 +181,6 @@ fn unless_full(written: io::Result<()>) -> io::Result<()> {
     }
 }
 
-/// Whether `wardkeep up` has run in the current folder.
-#[deprecated = "use `find`"]
-pub fn is_here() -> bool {
-    Path::new(FOLDER).is_dir()
-}
-
 fn short_hash(text: &str) -> String {
     BASE64_URL_SAFE_NO_PAD.encode(&Sha256::digest(text)[..9])
 }

@@ -214,7 +214,7 @@ impl Compose {
             let options = RenameContainerOptions { name: container.final_name().to_owned() };
             // Compose may have made another of that name. It finds its containers by their labels.
             if let Err(error) = self.docker.rename_container(container.id(), options).await {
-                tracing::warn!(target: "wardkeep::compose::changes", "container {} keeps this name: {}", container.name(), describe(&error));
+                tracing::warn!("container {} keeps this name: {}", container.name(), describe(&error));
             }
             self.inspect(container.id()).await?;
         }
@@ -265,7 +265,7 @@ impl Compose {
             futures_util::future::join_all(left.iter().map(|container| self.remove(container))).await
         {
             removed.unwrap_or_else(|error| {
-                tracing::warn!(target: "wardkeep::compose::changes", "a container of a deploy is left behind: {}", describe(&error))
+                tracing::warn!("a container of a deploy is left behind: {}", describe(&error))
             });
         }
     }

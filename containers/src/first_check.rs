@@ -97,7 +97,7 @@ impl Compose {
                 Ok(Ok(0)) => break,
                 Ok(Ok(_)) => sleep(doubling(PAUSES, failures)).await,
                 Ok(Err(error)) => {
-                    tracing::debug!(target: "wardkeep::compose", "cannot run a HEALTHCHECK: {}", describe(&error));
+                    tracing::debug!("cannot run a HEALTHCHECK: {}", describe(&error));
                     return;
                 }
                 Err(_) => return,

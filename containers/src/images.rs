@@ -106,7 +106,6 @@ impl Compose {
                 && !std::mem::replace(&mut has_warned, true)
             {
                 tracing::warn!(
-                    target: "wardkeep::compose::images",
                     "cannot tag the running images, so a build may remove them before a deploy: {}; let the socket proxy pass POST /images/ID/tag",
                     describe(&error)
                 );
@@ -144,7 +143,7 @@ impl Compose {
             if let Err(error) =
                 self.docker.remove_image(&format!("{REPOSITORY}:{tag}"), Some(options), None).await
             {
-                tracing::debug!(target: "wardkeep::compose::images", "the tag {REPOSITORY}:{tag} stays: {}", describe(&error));
+                tracing::debug!("the tag {REPOSITORY}:{tag} stays: {}", describe(&error));
             }
         }
         Ok(())

@@ -119,7 +119,7 @@ impl Certificates {
                 let changes = self.with_file(move |_| this.update(leads, SystemTime::now())).await;
                 let failure = changes.as_ref().err().map(|why| format!("cannot use the authority: {why}"));
                 if self.failure.send_replace(failure.clone()) != failure {
-                    failure.inspect(|why| tracing::error!(target: "wardkeep::certificates", "{why}"));
+                    failure.inspect(|why| tracing::error!("{why}"));
                 }
                 for (Change { actor, node, text }, fleet) in
                     changes.into_iter().flatten().zip(fleet.iter().cycle())

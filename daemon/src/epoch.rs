@@ -55,7 +55,7 @@ pub(crate) fn next(data_dir: Option<&Path>) -> Result<Epoch, Error> {
     match replace(dir, &file, number) {
         // The clock alone makes the next epoch higher, unless it is set back meanwhile.
         Err(error) if disk::is_full(dir) => {
-            tracing::warn!(target: "wardkeep::epoch", "the epoch is not saved: {}: {error}", file.display())
+            tracing::warn!("the epoch is not saved: {}: {error}", file.display())
         }
         saved => saved.map_err(cannot)?,
     }

@@ -157,7 +157,7 @@ impl SharedStore {
     async fn lead(&self, lasting: &Lasting, lease: &Lease, stop: &CancellationToken) -> Result<(), Error> {
         let until = async {
             if let Some(why) = stop.run_until_cancelled(lease.ended()).await {
-                tracing::warn!(target: "wardkeep::shared_store", epoch = lease.epoch(), "this supervisor no longer leads: {why}");
+                tracing::warn!(epoch = lease.epoch(), "this supervisor no longer leads: {why}");
             }
             lasting.set_role(Role::Waits);
         };
@@ -169,7 +169,7 @@ impl SharedStore {
         match opened {
             Ok(term) => {
                 take_edits_of_file(lasting).await;
-                tracing::info!(target: "wardkeep::shared_store", epoch = lease.epoch(), "this supervisor leads");
+                tracing::info!(epoch = lease.epoch(), "this supervisor leads");
                 term.run(lasting, until).await
             }
             Err(error) => {
@@ -228,7 +228,7 @@ async fn follow(lasting: &Lasting, own: &str) -> Infallible {
                     let Err(error) = stand_by(lasting, &leader).await;
                     lasting.set_role(Role::Waits);
                     if std::mem::replace(&mut before, error.to_string()) != before {
-                        tracing::warn!(target: "wardkeep::shared_store", leader, "cannot reach the leader: {error}");
+                        tracing::warn!(leader, "cannot reach the leader: {error}");
                     }
                     sleep(FOLLOW_PAUSE).await;
                 }
@@ -271,7 +271,7 @@ async fn stand_by(lasting: &Lasting, leader: &str) -> Result<Infallible, Error> 
     let mut directory =
         DirectoryClient::new(Checked(channel.clone())).max_decoding_message_size(MAX_DIRECTORY_BYTES);
     let mut views = directory.watch(request).await.map_err(failed)?.into_inner();
-    tracing::info!(target: "wardkeep::shared_store", leader, "this supervisor stands by");
+    tracing::info!(leader, "this supervisor stands by");
     lasting.set_role(Role::Follows(Arc::new(Leader::new(endpoint, dial))));
     let copying = async {
         while let Some(view) = views.message().await.map_err(failed)? {

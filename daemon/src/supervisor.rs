@@ -111,7 +111,6 @@ impl SupervisorBuilder {
                 match open("web UI", address, any_address || self.public_metrics).await {
                     Err(error) if *if_free => {
                         tracing::warn!(
-                            target: "wardkeep::supervisor",
                             "{error}, so there are no metrics; use --http-listen with another address or \"off\""
                         );
                         None
@@ -249,9 +248,9 @@ impl<L: Listener> Supervisor<L> {
         };
         let (tls, error_buffer) = (lasting.tls(), lasting.error_buffer.clone());
         let epoch = if let Engine::Own(term, _) = &engine { Some(term.epoch) } else { None };
-        tracing::info!(target: "wardkeep::supervisor", %address, epoch, tls = tls.is_some().then_some(true), "supervisor up");
+        tracing::info!(%address, epoch, tls = tls.is_some().then_some(true), "supervisor up");
         if let Some(address) = metrics_at {
-            tracing::info!(target: "wardkeep::supervisor", "the web UI is at {}/, metrics at http://{address}/metrics", local_uri(address));
+            tracing::info!("the web UI is at {}/, metrics at http://{address}/metrics", local_uri(address));
         }
         let stop = CancellationToken::new();
         let (health, relay) = services(&lasting, &stop)?;
@@ -318,7 +317,7 @@ impl<L: Listener> Supervisor<L> {
                 Some(never) = OptionFuture::from(certificates) => match never {},
                 Some(never) = OptionFuture::from(filling) => match never {},
             };
-            tracing::info!(target: "wardkeep::supervisor", "supervisor shutting down");
+            tracing::info!("supervisor shutting down");
             builder.notifies_systemd.then(systemd::stopping);
             health.close();
             stop.cancel();

@@ -44,7 +44,7 @@ pub async fn for_store(
             };
             health.set_problem(Some(&why));
             if reasons.send_replace(why.clone()) != why {
-                tracing::warn!(target: "wardkeep::waiting", "{why}");
+                tracing::warn!("{why}");
             }
             pauses.next_backoff().await;
         }

@@ -31,7 +31,6 @@ mod attempts;
 mod builder;
 mod config;
 mod control;
-mod deprecated;
 mod error;
 mod fatal_requests;
 mod handover;
@@ -75,7 +74,6 @@ pub use wardkeep_steward::{Backoff, Escalate, GroupSpec, Restart, Strategy};
 #[doc(hidden)]
 pub use crate::{
     attempts::in_flight::AttemptsInFlight,
-    deprecated::*,
     one_off::StoredReleases,
     overload::worker_queue::WorkerQueue,
     process::containers,

@@ -21,9 +21,6 @@ use crate::{
     v1,
 };
 
-#[doc(hidden)]
-pub use crate::deprecated::context::*;
-
 /// Stands for "no deadline": ten years. Later deadlines are clamped to it, because a longer timeout could
 /// overflow the clock. See [`RequestContext::limit`].
 pub const NEVER: Duration = Duration::from_secs(10 * 365 * 24 * 3_600);

@@ -36,7 +36,6 @@ pub mod causes;
 pub mod checked;
 pub mod context;
 mod convert;
-mod deprecated;
 pub mod descriptors;
 pub mod early_headers;
 pub mod endpoint;

@@ -269,7 +269,6 @@ impl Learner {
             Err(_) if !asked.ready => {}
             Err(status) => {
                 tracing::warn!(
-                    target: "wardkeep::proxy::learn",
                     node = asked.name,
                     "cannot read its descriptors; the last ones stay in use: {}",
                     status.message()
@@ -282,7 +281,7 @@ impl Learner {
             let is_untried = |it: &Node| it.member.takes_any_service() && it.member.ready && it.times_asked == 0;
             known.is_unlisted &= nodes.values().any(is_untried) || is_answered;
             if is_answered && asked.takes_any_service() && std::mem::take(&mut known.is_unlisted) && services.is_empty() {
-                tracing::info!(target: "wardkeep::proxy::learn", "{} lists no services by reflection, or wants a token for it; only methods that `safe` or `idempotent` name are repeated", asked.name);
+                tracing::info!("{} lists no services by reflection, or wants a token for it; only methods that `safe` or `idempotent` name are repeated", asked.name);
             }
             for (service, _) in services {
                 known.services.entry(service.clone()).or_default().was_asked = true;
@@ -315,14 +314,14 @@ impl Learner {
         }
         for path in self.methods.iter().filter(|path| methods.get(path).is_none()) {
             if methods.of(path.split('/').nth(1).unwrap_or_default()).next().is_some() {
-                tracing::warn!(target: "wardkeep::proxy::learn", "the configuration names {path}, but its service has no such method");
+                tracing::warn!("the configuration names {path}, but its service has no such method");
             }
         }
         if !nodes.is_empty() && nodes.values().all(|node| !node.descriptors.is_empty()) {
             let services = methods.services();
             let paths = Vec::from_iter(services.iter().flat_map(|it| methods.of(it)).map(|(path, _)| path));
             for pattern in self.patterns.iter().filter(|it| !paths.iter().any(|path| matches(it, path))) {
-                tracing::warn!(target: "wardkeep::proxy::learn", "the pattern {pattern:?} matches no method of the members");
+                tracing::warn!("the pattern {pattern:?} matches no method of the members");
             }
         }
         self.channel.describe(methods);
@@ -334,7 +333,7 @@ impl Learner {
         match Services::new().reflecting_for(&Vec::from_iter(sets), is_served, self.others(nodes)) {
             Ok(services) => self.known.send_modify(|known| known.reflection = services.into_map()),
             Err(error) => {
-                tracing::warn!(target: "wardkeep::proxy::learn", "cannot offer the descriptors of the nodes: {error}")
+                tracing::warn!("cannot offer the descriptors of the nodes: {error}")
             }
         }
     }
@@ -401,12 +400,10 @@ fn log_service(service: &str, idempotent: &[String]) {
     let names = Vec::from_iter(idempotent.iter().filter_map(|path| path.rsplit('/').next()));
     match names[..] {
         [] => tracing::info!(
-            target: "wardkeep::proxy::learn",
             "{service}: no method is known to be idempotent; say which are with --safe '*/Get*', with `safe` in its \
              ward, or with `idempotency_level` in its .proto file"
         ),
         _ => tracing::info!(
-            target: "wardkeep::proxy::learn",
             "{service}: idempotent methods: {:.500}",
             wardkeep_proto::text::clean(&names.join(", "))
         ),

@@ -206,7 +206,7 @@ pub async fn run(
     entrance: Option<Entrance>,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), Error> {
-    file.unused_keys().for_each(|line| tracing::warn!(target: "wardkeep::proxy", "{line}"));
+    file.unused_keys().for_each(|line| tracing::warn!("{line}"));
     let identity = tls.as_ref().map(Tls::identity);
     let is_entrance = entrance.is_some();
     let is_joined = is_entrance && identity.as_ref().is_some_and(|it| it.role() == Role::Node);
@@ -345,7 +345,7 @@ pub async fn run(
     };
     let listener = threads.serve(listener, None).recorded_in(records.clone());
     servers.spawn(Port::serve(watch::channel(port).1, listener, limits, stop.clone()));
-    tracing::info!(target: "wardkeep::proxy", directory, identity = identity.map(|it| it.to_string()), "proxy up");
+    tracing::info!(directory, identity = identity.map(|it| it.to_string()), "proxy up");
 
     tokio::select! {
         () = shutdown => {}
@@ -355,7 +355,7 @@ pub async fn run(
         () = report(&channel, calls.as_deref(), &records) => {}
         () = systemd::report("", || ready(())), if !is_entrance => {}
     }
-    tracing::info!(target: "wardkeep::proxy", "finishing the calls in progress");
+    tracing::info!("finishing the calls in progress");
     let finished = async move { while servers.join_next().await.is_some() {} };
     if upgrade::is_leaving() {
         // Callers must not hear that the service stops.
@@ -438,6 +438,6 @@ async fn listen(
         );
         return Err(NodeError::Misconfigured(why).into());
     }
-    tracing::info!(target: "wardkeep::proxy", "serving {what} on {bound}");
+    tracing::info!("serving {what} on {bound}");
     Ok(listener)
 }

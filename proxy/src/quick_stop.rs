@@ -67,7 +67,10 @@ impl QuickStop {
     pub(super) async fn wait(&self) {
         self.writes.close();
         if timeout(self.times.writes, self.writes.wait()).await.is_err() {
-            tracing::warn!(target: "wardkeep::proxy", requests = self.writes.len(), "requests did not finish in time; see `grace` under [proxy]");
+            tracing::warn!(
+                requests = self.writes.len(),
+                "requests did not finish in time; see `grace` under [proxy]"
+            );
         }
         sleep(self.times.rest).await;
     }

@@ -37,7 +37,7 @@ fn read_file(path: &Path) -> DirectoryView {
         Err(error) => error.to_string(),
     };
     let path = path.display();
-    tracing::warn!(target: "wardkeep::proxy", "cannot use {path}: {why}; other nodes get calls once the supervisor has answered");
+    tracing::warn!("cannot use {path}: {why}; other nodes get calls once the supervisor has answered");
     DirectoryView::default()
 }
 
@@ -58,7 +58,9 @@ pub(super) async fn keep(path: Option<PathBuf>, channel: &Replicated) -> Infalli
             Err(error) => {
                 has_warned = true;
                 let path = path.display();
-                tracing::warn!(target: "wardkeep::proxy", "cannot write {path}: {error}; after a restart, this proxy needs the supervisor");
+                tracing::warn!(
+                    "cannot write {path}: {error}; after a restart, this proxy needs the supervisor"
+                );
             }
         }
         sleep(PAUSE).await;

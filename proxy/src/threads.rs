@@ -60,7 +60,7 @@ impl Threads {
     pub(super) fn serve(&self, listener: TcpListener, first: Option<TcpStream>) -> SpreadListener {
         // Its connections inherit this. Otherwise a WebSocket whose caller has vanished would stay for ever.
         if let Err(error) = setsockopt(&listener, sockopt::KeepAlive, &true) {
-            tracing::debug!(target: "wardkeep::proxy::threads", %error, "SO_KEEPALIVE cannot be set");
+            tracing::debug!(%error, "SO_KEEPALIVE cannot be set");
         }
         SpreadListener {
             listener,

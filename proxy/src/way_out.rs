@@ -109,7 +109,7 @@ impl WayOut {
             let fall_back = async {
                 sleep(DIRECTORY_TIMEOUT).await;
                 if has_directory && let Err(error) = learner.channel.set_members([own]) {
-                    tracing::warn!(target: "wardkeep::proxy::way_out", %error, "programs cannot call the wards of their own node without a supervisor");
+                    tracing::warn!(%error, "programs cannot call the wards of their own node without a supervisor");
                 }
             };
             tokio::select! {
@@ -163,7 +163,7 @@ impl Proxy for WayOut {
         Box::pin(async move {
             let ward = owner.ward.clone();
             if let Err(error) = self.serve_port(listener, first, owner).await {
-                tracing::error!(target: "wardkeep::proxy::way_out", %ward, %error, "its {VARIABLE} is closed; restart the ward");
+                tracing::error!(%ward, %error, "its {VARIABLE} is closed; restart the ward");
             }
         })
     }

@@ -34,5 +34,5 @@ pub(crate) fn how_to_restart(node: &Node) -> String {
 
 /// For a node that cannot be upgraded in place.
 pub fn needs_restart(node: &str) -> String {
-    one_line(&format!("{node} has Rust wards, or is older than 0.1.2; use `wardkeep node restart`"))
+    one_line(&format!("{node} has Rust wards; use `wardkeep node restart`"))
 }

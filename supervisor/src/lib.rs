@@ -11,7 +11,6 @@
 pub mod cli;
 #[doc(hidden)]
 pub mod console;
-mod deprecated;
 mod orphans;
 #[cfg(test)]
 mod reference;
@@ -22,9 +21,6 @@ pub mod serve;
 pub use wardkeep_config as config;
 #[doc(inline)]
 pub use wardkeep_daemon::supervisor;
-
-#[doc(hidden)]
-pub use crate::deprecated::*;
 
 /// Supervisors for simulations of whole clusters. Needs the feature `testing`.
 #[cfg(feature = "testing")]

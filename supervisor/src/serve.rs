@@ -51,8 +51,6 @@ pub use self::up::up;
 use self::upgrade::Upgrades;
 #[doc(hidden)]
 pub use self::upgrade::parent::continue_if_parent;
-#[doc(hidden)]
-pub use crate::deprecated::serve::*;
 use crate::{
     cli::{
         args::{self, LogArgs, ProxyArgs, ServeNode, ServeSupervisor, StoreArgs, VERSION},

@@ -1,4 +1,4 @@
-"""The command line: commands, flags, values, variables, arguments and short forms. Nothing is run but `-h`.
+"""The command line: commands, flags, values, variables, arguments and aliases. Nothing is run but `-h`.
 
 A line is `COMMAND: WHAT`, with `*` for every command, or `WORDS means COMMAND`.
 """
@@ -12,7 +12,7 @@ from lab import Lab
 # What help does not list. A release records those that it understands.
 HIDDEN_COMMANDS = ["show", "start", "stop", "restart"]
 ALIASES = [
-    *("logs", "log", "tail", "ls", "list", "ps", "w", "drain", "undrain", "forget", "apply", "describe"),
+    *("logs", "log", "tail", "ls", "list", "ps", "drain", "undrain", "forget", "apply", "describe"),
     *("nodes", "wards", "groups", "errors", "nodes show", "wards show", "groups show", "errors show", "status x"),
     *(f"{verb} {noun}" for verb in ("ls", "list", "get") for noun in ("nodes", "wards", "groups", "errors")),
     *(f"{verb} {noun} x" for verb in ("get", "show", "describe") for noun in ("node", "ward", "group", "error")),
@@ -76,9 +76,6 @@ def record(lab: Lab) -> set[str]:
     everywhere = set.intersection(*takes.values())
     lines = {f"*: {it}" for it in everywhere} | {f"wardkeep: {it}" for it in set(accepted(lab, "")) - everywhere}
     lines |= {f"{command}: {it}" for command in commands for it in takes[command] - everywhere | {"exists"}}
-    for command in commands:
-        prefixes = (command[:end] for end in range(command.rfind(" ") + 2, len(command)))
-        lines |= {f"{prefix} means {command}" for prefix in prefixes if meaning(lab, prefix) == command}
     return lines | {f"{alias} means {meant}" for alias in ALIASES if (meant := meaning(lab, alias))}
 
 

@@ -37,7 +37,7 @@ pub struct Started {
 }
 
 impl Started {
-    /// `None` if an earlier release of wardkeep has run there, or if the disk was full.
+    /// `None` if `up` has not written it, as on a full disk.
     pub fn read(data: &Path) -> Option<Self> {
         serde_json::from_slice(&fs::read(data.join(FILE)).ok()?).ok()
     }

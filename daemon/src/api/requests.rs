@@ -58,7 +58,7 @@ impl Api {
     async fn ask_proxies(&self, query: &RequestQuery) -> RequestList {
         let (answers, mut answered) = mpsc::channel(1);
         let asked = self.proxies.send((query.clone(), answers)).unwrap_or_default();
-        // Those of earlier releases report, but take no queries.
+        // One that has just lost its connection counts as silent.
         let known = self.operator.snapshot.borrow().proxies.len();
 
         let mut list = RequestList { requests: Vec::new(), silent: asked.max(known) as u32 };

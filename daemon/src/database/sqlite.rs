@@ -115,7 +115,7 @@ impl Sqlite {
             // Move the schema from the write-ahead log into the file. Otherwise a file that loses its log
             // would look like a new one.
             store.db.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()))?;
-            tracing::info!(target: "wardkeep::database::sqlite", path = %path.display(), "{}: created a new file", schema.name);
+            tracing::info!(path = %path.display(), "{}: created a new file", schema.name);
         }
         Ok(store)
     }

@@ -458,16 +458,6 @@ fn check_nodes(deploy: &Deploy, now: DateTime<Utc>) -> Result<(), Stop> {
                 let with = if is_follower(deploy, part) { format!(" with {ward}") } else { String::new() };
                 return Err(Stop(Outcome::Aborted, format!("node {node} cannot go on{with}: {obstacle}")));
             }
-            Some(trial)
-                if deploy.supplied_requests > 0
-                    && trial.stage() == Stage::Shadow
-                    && trial.coverage.is_none() =>
-            {
-                return Err(Stop(
-                    Outcome::Aborted,
-                    format!("node {node} cannot send HTTP requests of a file; upgrade it first"),
-                ));
-            }
             _ if since(*heard_at, now) > SILENCE => {
                 return Err(Stop(Outcome::Aborted, format!("node {node} does not answer")));
             }

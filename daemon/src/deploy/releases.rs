@@ -95,7 +95,7 @@ fn number_running(
     number
 }
 
-/// Each node with its old and its new release. Nodes of earlier releases of wardkeep report none.
+/// Each node with its old and its new release.
 fn reported(deploy: &Deploy) -> impl Iterator<Item = (&str, &ReleaseMarks, &ReleaseMarks)> {
     deploy.targets.iter().filter_map(|target| {
         let trial = target.trial.as_ref()?;

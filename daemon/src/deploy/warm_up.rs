@@ -42,7 +42,7 @@ pub(super) fn is_too_early(method: &MethodTrial, slow: usize) -> bool {
     to_duration(method.timed_for).is_some_and(|time| time < needed)
 }
 
-/// The buckets of the latest calls. Empty for nodes of earlier releases.
+/// The buckets of the latest calls.
 pub(super) fn latest(method: &MethodTrial) -> &[u8] {
     let all = &method.buckets_in_order;
     &all[all.len().saturating_sub(LATEST)..]

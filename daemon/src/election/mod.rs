@@ -165,8 +165,7 @@ impl<S: LeaseStore> Election<S> {
     fn report(&self, failure: Option<&StoreError>) {
         let problem = failure.map(ToString::to_string).unwrap_or_default();
         if self.leadership.borrow().problem != problem {
-            failure
-                .inspect(|why| tracing::warn!(target: "wardkeep::election", "cannot use the store: {why}"));
+            failure.inspect(|why| tracing::warn!("cannot use the store: {why}"));
             self.leadership.send_modify(|seen| seen.problem = problem);
         }
     }

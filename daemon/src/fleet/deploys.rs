@@ -86,11 +86,6 @@ impl Fleet {
                 self.check_not_deployed(Subject::Ward(ward))?;
             }
             self.reachable_node(node)?;
-            if self.nodes.get(&**node).is_none_or(|record| !record.info.deploys) {
-                return Err(refused(format!(
-                    "node {node} has an earlier release of wardkeep; upgrade it first"
-                )));
-            }
         }
         let followers = self.followers(&request, &targets)?;
         if self.deploys.deploys().iter().filter(|it| is_running(it)).count() >= MAX_DEPLOYS {
@@ -317,7 +312,7 @@ impl Fleet {
     }
 
     fn add_deploy_event(&mut self, event: v1::Event) {
-        tracing::info!(target: "wardkeep::fleet::deploys", actor = event.actor, "{}", wardkeep_proto::text::clean(&event.text));
+        tracing::info!(actor = event.actor, "{}", wardkeep_proto::text::clean(&event.text));
         self.add_event(event);
         self.next_look_at_deploys = None;
     }

@@ -34,7 +34,7 @@ pub(super) fn new_event(kind: v1::EventKind, node: &str, ward: &str, text: Strin
 
 /// Logs an event that does not come from the steward, and returns it.
 pub(super) fn logged_event(kind: v1::EventKind, node: &str, text: String, actor: &str) -> v1::Event {
-    tracing::info!(target: "wardkeep::fleet::effects", node, actor, "{text}");
+    tracing::info!(node, actor, "{text}");
     v1::Event { actor: actor.into(), ..new_event(kind, node, "", text) }
 }
 
@@ -447,10 +447,9 @@ impl Fleet {
                     if let Err(refused) = self.launcher.try_send(command) {
                         match refused.into_inner() {
                             LauncherCommand::Launch { node, .. } => {
-                                tracing::error!(target: "wardkeep::fleet::effects", %node, "the launcher accepts no requests; the steward will retry");
+                                tracing::error!(%node, "the launcher accepts no requests; the steward will retry");
                             }
                             LauncherCommand::Configure(_) => tracing::error!(
-                                target: "wardkeep::fleet::effects",
                                 "the launcher accepts no requests; it keeps its previous list of nodes"
                             ),
                         }
@@ -489,7 +488,7 @@ impl Fleet {
     pub(crate) fn send(&mut self, node: &str, kind: Down) {
         let Some(session) = session(&self.nodes, node) else { return };
         if session.down.try_send(Ok(v1::StewardMessage { kind: Some(kind) })).is_err() {
-            tracing::warn!(target: "wardkeep::fleet::effects", %node, "the node does not read its messages; ending its session");
+            tracing::warn!(%node, "the node does not read its messages; ending its session");
             self.lose(node);
         }
     }

@@ -337,7 +337,6 @@ pub(crate) fn key(data_dir: Option<&Path>) -> Vec<u8> {
         let opened = options.write(true).create(true).truncate(true).mode(0o600).open(&file);
         if let Err(error) = opened.and_then(|mut opened| opened.write_all(&key)) {
             tracing::warn!(
-                target: "wardkeep::fleet::fatal_requests",
                 "the next supervisor will not know which requests were fatal: {}: {error}",
                 file.display()
             );

@@ -201,8 +201,7 @@ impl Session {
 
     /// Has `answer` receive the node's output. Returns the ID for the question.
     pub(crate) fn expect_output(&mut self, answer: oneshot::Sender<OutputAnswer>) -> u64 {
-        // Nodes answer every request that they understand. What remains open belongs to readers that have
-        // gone, or was sent to nodes of an older version.
+        // What remains open belongs to readers that have gone.
         self.output_reads.retain(|_, answer| !answer.is_closed());
         let id = self.next_request();
         self.output_reads.insert(id, answer);

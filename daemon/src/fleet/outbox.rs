@@ -246,7 +246,7 @@ impl Outbox {
     pub(crate) fn ready(&mut self) -> Vec<Effect> {
         let progress = self.history.progress();
         if self.stuck.is_some_and(|(_, owed)| progress.written >= owed) {
-            tracing::info!(target: "wardkeep::fleet::outbox", "history: the disk answers again");
+            tracing::info!("history: the disk answers again");
             self.stuck = None;
         }
         let mut ready = Vec::new();
@@ -262,7 +262,6 @@ impl Outbox {
             }
             if late && !written && progress.failing.is_none() && self.stuck.is_none() {
                 tracing::error!(
-                    target: "wardkeep::fleet::outbox",
                     "history: the disk has not answered for {DISK_TIMEOUT:?}; the supervisor keeps working \
                      from memory"
                 );

@@ -258,7 +258,7 @@ impl Fleet {
                     self.outbox.settle(&name, "", Lane::Process, "the node refused it");
                     self.record_event(v1::EventKind::NodeRestart, &name, error.what.clone(), "");
                 }
-                tracing::warn!(target: "wardkeep::fleet::sessions", node = %name, command = done.id, error = %error.id, "the node refused a command: {}", error.what);
+                tracing::warn!(node = %name, command = done.id, error = %error.id, "the node refused a command: {}", error.what);
             }
             Up::DrainChange(change) => {
                 record.draining = change.draining;
@@ -503,7 +503,7 @@ impl Fleet {
     }
 
     fn record_ward_event(&mut self, node: &str, ward: &str, text: &str) {
-        tracing::info!(target: "wardkeep::fleet::sessions", node, ward, "{text}");
+        tracing::info!(node, ward, "{text}");
         self.add_event(new_event(v1::EventKind::Steward, node, ward, text.to_owned()));
     }
 

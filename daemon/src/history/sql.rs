@@ -115,7 +115,7 @@ impl Store for SqlStore {
             self.db.transaction(|db| row(db)).or_else(|error| {
                 error
                     .is_of_row()
-                    .then(|| tracing::error!(target: "wardkeep::history::sql", "history: an entry is left out: {error}"))
+                    .then(|| tracing::error!("history: an entry is left out: {error}"))
                     .ok_or(error)
             })
         };

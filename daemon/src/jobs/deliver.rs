@@ -197,7 +197,7 @@ async fn configure(jobs: &Jobs, config: &mut watch::Receiver<SupervisorConfig>) 
     loop {
         let file = config.borrow_and_update().limits.queues.clone();
         let Err(error) = jobs.store(move |book| book.configure(&file, Utc::now())).await else { return };
-        tracing::warn!(target: "wardkeep::jobs::deliver", "{error}");
+        tracing::warn!("{error}");
         sleep(RETRY_INTERVAL).await;
     }
 }
@@ -226,7 +226,7 @@ async fn look(
             Ok(true) => trim.reset_immediately(),
             Ok(false) => {}
             Err(error) => {
-                tracing::warn!(target: "wardkeep::jobs::deliver", "{error}");
+                tracing::warn!("{error}");
                 sleep(RETRY_INTERVAL).await;
             }
         }
@@ -368,14 +368,14 @@ async fn deliver(
         match jobs.store(move |store| store.ended(&ended.0, &ended.1, Utc::now())).await {
             Ok(ended) => break ended,
             // The disk may be full.
-            Err(error) => tracing::warn!(target: "wardkeep::jobs::deliver", job = %id, "{error}"),
+            Err(error) => tracing::warn!(job = %id, "{error}"),
         }
         sleep(RETRY_INTERVAL).await;
     };
     if let Some(ended) = ended {
         if ended.state() == v1::JobState::Dead {
             let error = ended.error.as_ref().map(|error| error.id.as_str());
-            tracing::warn!(target: "wardkeep::jobs::deliver", job = %id, method = ended.method, error, "a job is dead: {}", ended.why);
+            tracing::warn!(job = %id, method = ended.method, error, "a job is dead: {}", ended.why);
         }
         // Nobody may be waiting for it.
         let _ = jobs.ends.send(id);
@@ -443,7 +443,6 @@ async fn withdraw(channel: Replicated, job: &v1::Job) {
     let withdrawn = async { ReplicaClient::new(channel).withdraw(v1::WithdrawRequest { attempts }).await };
     if let Ok(Err(status)) = timeout(WITHDRAW_TIMEOUT, withdrawn).await {
         tracing::warn!(
-            target: "wardkeep::jobs::deliver",
             job = job.id,
             node = job.node,
             "a cancelled job may go on for a while: {}",

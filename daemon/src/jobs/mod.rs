@@ -295,7 +295,7 @@ impl Taker {
             return Some((Vec::new(), Some(self.paused_until)));
         }
         let failed = |error: &StoreError| {
-            tracing::warn!(target: "wardkeep::jobs", "jobs cannot be sent: {error}");
+            tracing::warn!("jobs cannot be sent: {error}");
             self.paused_until = now + TAKE_AGAIN;
         };
         book.atomically(|book| book.take(&offers, now)).inspect_err(failed).ok()

@@ -91,7 +91,7 @@ pub(crate) async fn run(
                 (at - Utc::now()).to_std().unwrap_or_default().min(LOOK_INTERVAL)
             }),
             Err(error) => {
-                tracing::warn!(target: "wardkeep::jobs::schedules", "schedules wait: {error}");
+                tracing::warn!("schedules wait: {error}");
                 PAUSE * 5
             }
         };

@@ -96,7 +96,7 @@ pub(crate) async fn keep_filled(
                 let failure =
                     format!("cannot keep a token for new pods in the Secret {namespace}/{name}: {why}");
                 if !certificates.secret_failures.borrow().texts.contains(&failure) {
-                    tracing::warn!(target: "wardkeep::join_secrets", "{failure}");
+                    tracing::warn!("{failure}");
                 }
                 failures.push(failure);
             }

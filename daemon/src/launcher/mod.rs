@@ -145,7 +145,7 @@ fn start_children(children: &mut Children, launches: &[Launch]) {
 
 async fn restart_process(launch: &Launch, reason: &str, children: &mut Children) -> Option<LauncherEvent> {
     let node = &launch.node;
-    tracing::warn!(target: "wardkeep::launcher", %node, "restarting its process: {reason}");
+    tracing::warn!(%node, "restarting its process: {reason}");
     let cleared = children.clear(node).await;
     children.start(launch);
     // The steward waits for this event, so that it does not take the old process's end for that of the new
@@ -190,11 +190,11 @@ impl Launching {
         let (node, launcher) = (&launch.node, launch.how.word());
         let if_stopped = if self.overridden.remove(node) { IfStopped::Start } else { IfStopped::Leave };
         if self.nodes.contains(node) {
-            tracing::info!(target: "wardkeep::launcher", %node, launcher, "its launcher is still running, so it is not started a second time");
+            tracing::info!(%node, launcher, "its launcher is still running, so it is not started a second time");
             return;
         }
         if launch.how != LaunchKind::Process {
-            tracing::warn!(target: "wardkeep::launcher", %node, launcher, program = %launch.program.display(), "starting its launcher: {reason}");
+            tracing::warn!(%node, launcher, program = %launch.program.display(), "starting its launcher: {reason}");
         }
         self.nodes.push(node.clone());
         self.running.push(Box::pin(async move {

@@ -45,7 +45,7 @@ async fn kill(process: &Process) {
         }
     };
     if timeout(Duration::from_secs(1), gone).await.is_err() {
-        tracing::warn!(target: "wardkeep::launcher::process", pid = process.pid, "the process still runs after SIGKILL");
+        tracing::warn!(pid = process.pid, "the process still runs after SIGKILL");
     }
 }
 
@@ -95,10 +95,10 @@ impl Children {
             match log::rotate(dir, node, log::MAX_BYTES) {
                 Ok(false) => {}
                 Ok(true) => {
-                    tracing::debug!(target: "wardkeep::launcher::process", %node, "rotated its log to {node}.log.1")
+                    tracing::debug!(%node, "rotated its log to {node}.log.1")
                 }
                 Err(error) => {
-                    tracing::warn!(target: "wardkeep::launcher::process", %node, %error, "cannot rotate its log")
+                    tracing::warn!(%node, %error, "cannot rotate its log")
                 }
             }
         }
@@ -117,10 +117,10 @@ impl Children {
         let Some(dir) = &self.data_dir else { return };
         match pidfile::remember(dir, node, process) {
             Ok(()) => {
-                tracing::debug!(target: "wardkeep::launcher::process", %node, pid = process.pid, "wrote its PID file")
+                tracing::debug!(%node, pid = process.pid, "wrote its PID file")
             }
             Err(error) => {
-                tracing::warn!(target: "wardkeep::launcher::process", %node, %error, "cannot write its PID file yet; a supervisor that starts now would start the node a second time");
+                tracing::warn!(%node, %error, "cannot write its PID file yet; a supervisor that starts now would start the node a second time");
                 self.unsaved.insert(node.to_owned());
             }
         }
@@ -146,7 +146,7 @@ impl Children {
         let Some(process) = self.data_dir.as_deref().and_then(|dir| pidfile::survivor(dir, node)) else {
             return self.start(launch);
         };
-        tracing::info!(target: "wardkeep::launcher::process", %node, pid = process.pid, "its process still runs and is taken over");
+        tracing::info!(%node, pid = process.pid, "its process still runs and is taken over");
         self.processes.insert(node.clone(), process.clone());
         let node = node.clone();
         self.exits.push(Box::pin(async move {
@@ -162,7 +162,7 @@ impl Children {
         match self.spawn(launch) {
             Ok(mut child) => {
                 let process = Process::of(child.id().unwrap_or(0));
-                tracing::info!(target: "wardkeep::launcher::process", %node, pid = process.pid, "launched");
+                tracing::info!(%node, pid = process.pid, "launched");
                 self.write_pid_file(&node, &process);
                 self.processes.insert(node.clone(), process.clone());
                 self.exits.push(Box::pin(async move {
@@ -175,7 +175,7 @@ impl Children {
             }
             Err(error) => {
                 let how = format!("cannot start {}: {error}", launch.program.display());
-                tracing::error!(target: "wardkeep::launcher::process", %node, "{how}");
+                tracing::error!(%node, "{how}");
                 // Register an empty process, so that the failure is reported as an exit.
                 self.processes.insert(node.clone(), Process::none());
                 self.exits.push(Box::pin(async move { (node, Process::none(), how) }));
@@ -231,7 +231,7 @@ impl Children {
             if timeout(patience, all_gone).await.is_ok() {
                 return;
             }
-            tracing::warn!(target: "wardkeep::launcher::process", ?patience, "launched nodes did not end in time");
+            tracing::warn!(?patience, "launched nodes did not end in time");
         }
     }
 }

@@ -78,7 +78,7 @@ pub(crate) async fn run(
             } else if let Some(file) = &file
                 && let Err(error) = save(file, &recipients).await
             {
-                tracing::warn!(target: "wardkeep::notify", %error, "cannot write {}; the next supervisor may repeat notifications", file.display());
+                tracing::warn!(%error, "cannot write {}; the next supervisor may repeat notifications", file.display());
             }
         }
     }

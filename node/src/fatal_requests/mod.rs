@@ -140,7 +140,7 @@ impl FatalRequests {
 
     /// Returns what the supervisor has yet to hear of.
     pub(crate) fn take_evidence(&self) -> Option<v1::RequestEvidence> {
-        if !self.supervisor_takes_evidence() {
+        if self.rules.load().is_none() {
             return None;
         }
         let mut notes = self.notes.lock();
@@ -152,16 +152,6 @@ impl FatalRequests {
             evidence.releases = Some(v1::ReleaseHashes { node: notes.node_release, wards });
         }
         (evidence != v1::RequestEvidence::default()).then_some(evidence)
-    }
-
-    fn supervisor_takes_evidence(&self) -> bool {
-        self.rules.load().as_ref().is_some_and(|rules| rules.stamp != 0)
-    }
-
-    /// Whether to tell the supervisor that this request was in progress at a death. One of an earlier release would
-    /// blame it even if it was harmless.
-    fn is_to_report(&self, request: &v1::RequestId) -> bool {
-        !was_harmless(request) || self.supervisor_takes_evidence()
     }
 
     /// Takes over what the supervisor says.
@@ -188,10 +178,7 @@ impl FatalRequests {
 
     /// The requests that this run of a ward is working on. They do not count again if the process dies.
     pub(crate) fn unfinished(&self, run: Run) -> Vec<v1::RequestId> {
-        let mut requests =
-            self.notes.lock().file.as_mut().map(|file| file.unfinished(run)).unwrap_or_default();
-        requests.retain(|request| self.is_to_report(request));
-        requests
+        self.notes.lock().file.as_mut().map_or_default(|file| file.unfinished(run))
     }
 }
 
@@ -284,8 +271,7 @@ pub(crate) struct NotedRequest {
 impl NotedRequest {
     /// See [`CallFile::cut_off`].
     pub(crate) fn cut_off(&self) -> Option<v1::RequestId> {
-        let request = self.requests.notes.lock().file.as_mut()?.cut_off(self.slot?)?;
-        self.requests.is_to_report(&request).then_some(request)
+        self.requests.notes.lock().file.as_mut()?.cut_off(self.slot?)
     }
 
     /// The ward has begun its reply. A death does not count against the request any more.

@@ -126,7 +126,7 @@ fn change_on_disk(path: &Path, content: Option<&[u8]>) -> io::Result<()> {
         if path.exists()
             && let Err(error) = fs::remove_file(path)
         {
-            tracing::warn!(target: "wardkeep_node::state_dir", "cannot remove {}: {error}", path.display());
+            tracing::warn!("cannot remove {}: {error}", path.display());
         }
         return Ok(());
     };

@@ -53,7 +53,7 @@ pub(super) fn share(homes: Arc<Mutex<Homes>>) {
     homes.lock().read_journal();
     upgrade::before_handover(move |manifest| match homes.lock().open_journal() {
         Ok(file) => manifest.add_file(JOURNAL, file),
-        Err(error) => tracing::warn!(target: "wardkeep::proxy", %error, "sessions cannot be handed over"),
+        Err(error) => tracing::warn!(%error, "sessions cannot be handed over"),
     });
 }
 

@@ -96,7 +96,7 @@ impl HttpServer for HttpMember {
             let was_redirected = self.upstream.is_probe_redirected();
             let checked = self.upstream.check(&self.host).await;
             if !was_redirected && self.upstream.is_probe_redirected() {
-                tracing::warn!(target: "wardkeep::proxy::http::members", host = self.host, "a member {PROBE_IS_REDIRECTED}");
+                tracing::warn!(host = self.host, "a member {PROBE_IS_REDIRECTED}");
             }
 
             checked.map_err(|unwell| match unwell {

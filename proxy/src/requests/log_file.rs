@@ -136,7 +136,7 @@ impl Writer {
                 let dropped = rest.iter().filter(|byte| **byte == b'\n').count();
                 self.queue.lock().dropped += dropped as u64;
                 if !was_failing && let Err(error) = &written {
-                    tracing::warn!(target: "wardkeep::proxy", "the access log {:?} drops lines: {error}", self.path);
+                    tracing::warn!("the access log {:?} drops lines: {error}", self.path);
                 }
                 was_failing = written.is_err();
             }

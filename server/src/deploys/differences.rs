@@ -55,7 +55,7 @@ pub fn method_of<'a>(method: &'a str, field: &'a FieldTrial) -> &'a str {
     if field.route.is_empty() { method } else { &field.route }
 }
 
-/// Whether a difference is a change. Otherwise the release is broken, or its node is too old to say.
+/// Whether a difference is a change. Otherwise the release is broken.
 pub fn is_change(field: &FieldTrial) -> bool {
     CHANGES.iter().any(|(_, change)| *change == field.kind())
 }

@@ -76,7 +76,7 @@ async fn answer(
     match text(measured, format) {
         Ok(text) => reply(StatusCode::OK, format.content_type(), text),
         Err(error) => {
-            tracing::error!(target: "wardkeep::api::metrics::http", %error, "cannot encode the metrics");
+            tracing::error!(%error, "cannot encode the metrics");
             plain(StatusCode::INTERNAL_SERVER_ERROR, "the metrics cannot be encoded\n")
         }
     }

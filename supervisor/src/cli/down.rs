@@ -87,7 +87,7 @@ async fn process_of(data: &Path) -> Result<Started, Failure> {
         }
         sleep(LOOK_INTERVAL).await;
     }
-    let why = "it is of an earlier release, or runs in a container";
+    let why = "it may run in a container";
     Err(Failure::new(Exit::Failed, format!("cannot find the process of `up`: {why}; send it SIGTERM")))
 }
 

@@ -160,8 +160,7 @@ async fn read<'a>(
         for page in pages {
             go_on_after(request, &page);
             past.dropped += page.dropped;
-            past.lines
-                .extend(page.lines.into_iter().filter(|it| printer.is_wanted(it)).map(|it| (source, it)));
+            past.lines.extend(page.lines.into_iter().map(|it| (source, it)));
         }
     }
 
@@ -278,7 +277,7 @@ async fn follow(
         let mut can_print = true;
         let followed = session.follow(opened, |page: WardOutput| {
             go_on_after(&mut request, &page);
-            let lines = page.lines.iter().filter(|line| printer.is_wanted(line));
+            let lines = page.lines.iter();
             printer.show(page.dropped, lines.map(|line| (source, line))).inspect_err(|_| can_print = false)
         });
         match followed.await {
@@ -308,11 +307,6 @@ struct Printer<'a> {
 impl Printer<'_> {
     fn request(&self, source: &Source) -> WatchOutputRequest {
         WatchOutputRequest { node: source.node.clone(), ward: source.ward.clone(), ..self.wanted.clone() }
-    }
-
-    /// Nodes of earlier releases also send older lines.
-    fn is_wanted(&self, line: &OutputLine) -> bool {
-        date(line.at) >= date(self.wanted.since)
     }
 
     /// What tells a source from the others. Empty if there are none.

@@ -193,7 +193,7 @@ async fn common_aliases_and_slips_are_understood() {
         ("nodes", "node ls"),
         ("get nodes", "node ls"),
         ("n l", "node ls"),
-        ("w sh trigram/se", "ward show trigram/search"),
+        ("wa sh trigram/se", "ward show trigram/search"),
         ("show trigram", "node show trigram"),
         ("describe ward indexer", "ward show indexer"),
         ("show indexer", "ward show indexer"),

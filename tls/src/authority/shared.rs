@@ -1,10 +1,7 @@
 //! An authority in a store that several supervisors share. It is encrypted there, so neither the database's operators nor
 //! its backups can sign certificates.
 
-use std::{
-    path::Path,
-    sync::atomic::{AtomicBool, Ordering::Relaxed},
-};
+use std::path::Path;
 
 use ring::{
     aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce},
@@ -53,8 +50,6 @@ pub struct Secret {
     key: LessSafeKey,
     /// `da87370` takes a byte order mark for a part of the secret. This key opens what it has sealed with one.
     with_mark: LessSafeKey,
-    /// That was needed. Supervisors of `da87370` may still use the store, so this key also seals.
-    needs_mark: AtomicBool,
 }
 
 impl Secret {
@@ -75,7 +70,7 @@ impl Secret {
             let key = key.expand(&[], &CHACHA20_POLY1305).map_err(|why| TlsError::file(file, why))?;
             Ok::<_, TlsError>(LessSafeKey::new(key.into()))
         };
-        Ok(Self { key: key(text)?, with_mark: key(&format!("\u{feff}{text}"))?, needs_mark: false.into() })
+        Ok(Self { key: key(text)?, with_mark: key(&format!("\u{feff}{text}"))? })
     }
 
     /// Encrypts an authority.
@@ -86,8 +81,8 @@ impl Secret {
         let seal = || {
             let (mut nonce, mut bytes) = ([0; NONCE_LEN], serde_json::to_vec(authority).ok()?);
             SystemRandom::new().fill(&mut nonce).ok()?;
-            let key = if self.needs_mark.load(Relaxed) { &self.with_mark } else { &self.key };
-            key.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut bytes)
+            self.key
+                .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut bytes)
                 .ok()?;
             Some([nonce.as_slice(), &bytes].concat())
         };
@@ -107,8 +102,7 @@ impl Secret {
             serde_json::from_slice(text).ok()
         };
         let why = "cannot decrypt the authority; use the same secret as when it was stored";
-        let with_mark = || open(&self.with_mark).inspect(|_| self.needs_mark.store(true, Relaxed));
-        open(&self.key).or_else(with_mark).ok_or_else(|| TlsError::Refused(why.to_owned()))
+        open(&self.key).or_else(|| open(&self.with_mark)).ok_or_else(|| TlsError::Refused(why.to_owned()))
     }
 }
 
@@ -129,8 +123,8 @@ mod tests {
         let (plain, marked) = (read(text.clone()), read(format!("\u{feff}{text}\r\n")));
         let authority =
             Authority::new("sup.example.com", Duration::from_secs(86_400), SystemTime::now()).unwrap();
-        assert!(plain.open(&marked.seal(&authority).unwrap()).is_ok() && !plain.needs_mark.load(Relaxed));
-        marked.needs_mark.store(true, Relaxed);
-        assert!(plain.open(&marked.seal(&authority).unwrap()).is_ok() && plain.needs_mark.load(Relaxed));
+        assert!(plain.open(&marked.seal(&authority).unwrap()).is_ok());
+        let of_old_release = Secret { key: marked.with_mark, with_mark: marked.key };
+        assert!(plain.open(&of_old_release.seal(&authority).unwrap()).is_ok());
     }
 }

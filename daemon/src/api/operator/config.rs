@@ -30,10 +30,10 @@ impl Api {
                 };
                 match api.apply(&request).await {
                     Ok(outcome) if outcome.hosted_from_code => {
-                        tracing::warn!(target: "wardkeep::api::operator::config", "there is no configuration file to apply");
+                        tracing::warn!("there is no configuration file to apply");
                     }
                     Ok(outcome) => {
-                        tracing::info!(target: "wardkeep::api::operator::config", "configuration applied: {} changes", outcome.changes.len())
+                        tracing::info!("configuration applied: {} changes", outcome.changes.len())
                     }
                     Err(error) => error.log(),
                 }

@@ -104,7 +104,7 @@ impl Address {
         let Parts { settings, hosts, warning, .. } = &*self.0;
         if !settings.unheeded.is_empty() {
             let unheeded = settings.unheeded.join(", ");
-            warning.call_once(|| tracing::warn!(target: "wardkeep::database::postgres::address", "store: not supported, and without effect: {unheeded}"));
+            warning.call_once(|| tracing::warn!("store: not supported, and without effect: {unheeded}"));
         }
         let is_named = settings.get("host").or(settings.get("hostaddr")).is_some();
         let socket = hosts

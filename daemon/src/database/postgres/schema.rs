@@ -149,14 +149,13 @@ pub(super) async fn complete_keys(address: Address) {
             Ok(left) if left.is_empty() => return,
             Ok(left) => {
                 return tracing::warn!(
-                    target: "wardkeep::database::postgres::schema",
                     "store: {} have no primary key, so keep them out of publications, or start once with the role that \
                      owns them",
                     left.join(", ")
                 );
             }
             Err(why) => {
-                tracing::debug!(target: "wardkeep::database::postgres::schema", "store: cannot add primary keys yet: {why}")
+                tracing::debug!("store: cannot add primary keys yet: {why}")
             }
         }
     }

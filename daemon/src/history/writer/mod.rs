@@ -75,11 +75,11 @@ impl History {
         let run = move || match runtime::Builder::new_current_thread().enable_time().build() {
             Ok(runtime) => runtime.block_on(writer.run(None)),
             Err(error) => {
-                tracing::error!(target: "wardkeep::history::writer", %error, "history: cannot start the writer, so nothing is written")
+                tracing::error!(%error, "history: cannot start the writer, so nothing is written")
             }
         };
         if let Err(error) = thread::Builder::new().name("wardkeep-history".into()).spawn(run) {
-            tracing::error!(target: "wardkeep::history::writer", %error, "history: cannot start the writer thread, so nothing is written");
+            tracing::error!(%error, "history: cannot start the writer thread, so nothing is written");
         }
         history
     }
@@ -162,7 +162,7 @@ impl History {
         self.end_writer();
         let ended = async { while self.progress.changed().await.is_ok() {} };
         if timeout(CLOSE_TIMEOUT, ended).await.is_err() {
-            tracing::error!(target: "wardkeep::history::writer", "history: the disk does not answer, so its last entries are lost");
+            tracing::error!("history: the disk does not answer, so its last entries are lost");
         }
     }
 
@@ -317,7 +317,7 @@ impl Writer {
             return false;
         }
         if left > 0 {
-            tracing::error!(target: "wardkeep::history::writer", events, "history: its last entries could not be written");
+            tracing::error!(events, "history: its last entries could not be written");
         }
         true
     }
@@ -353,7 +353,7 @@ impl Writer {
                 let progress = Progress { written: turn.ticket, failing: None, used, dropped };
                 // Log only after the progress is published: nobody should wait for the log to learn of it.
                 if let Some(failing) = self.progress.send_replace(progress).failing {
-                    tracing::info!(target: "wardkeep::history::writer", since = %failing.since, dropped, "history: writing works again");
+                    tracing::info!(since = %failing.since, dropped, "history: writing works again");
                 }
             }
             Err(error) => self.failed(&error),
@@ -369,7 +369,7 @@ impl Writer {
         };
         let mut progress = self.progress.borrow().clone();
         if progress.failing.is_none() {
-            tracing::error!(target: "wardkeep::history::writer", "history: cannot be written: {error}; trying again");
+            tracing::error!("history: cannot be written: {error}; trying again");
         }
         let since = progress.failing.map_or_else(Utc::now, |failing| failing.since);
         progress.failing = Some(Failing { since, why: error.to_string() });
@@ -401,7 +401,7 @@ impl Writer {
             Ok(true) => self.trim_at = now + TRIM_PAUSE,
             Ok(false) => {}
             Err(error) => {
-                tracing::warn!(target: "wardkeep::history::writer", "history: cannot remove old entries: {error}")
+                tracing::warn!("history: cannot remove old entries: {error}")
             }
         }
     }

@@ -63,7 +63,6 @@ pub(super) fn hold_jobs_if_copied(db: &mut dyn Database, path: &Path) -> Result<
     }
     if is_copy {
         tracing::warn!(
-            target: "wardkeep::jobs",
             "{} is a copy, so jobs that must not run twice are held ({held}), and such scheduled runs are skipped; see `wardkeep job ls --state held`",
             path.display()
         );

@@ -110,7 +110,7 @@ fn changes(socket: PathBuf) -> impl futures_util::Stream<Item = (PathBuf, Change
             Ok(Ok(engine)) => (0, engine.changes().boxed()),
             Ok(Err(why)) => {
                 let pause = doubling(RECONNECT_PAUSES, failures);
-                tracing::debug!(target: "wardkeep::launcher::docker::deaths", ?pause, "cannot watch containers, trying again: {why}");
+                tracing::debug!(?pause, "cannot watch containers, trying again: {why}");
                 sleep(pause).await;
                 (failures + 1, stream::empty().boxed())
             }

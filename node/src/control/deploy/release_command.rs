@@ -58,9 +58,6 @@ impl ControlLoop {
             return Err("its ward cannot run twice; upgrade the supervisor first".to_owned());
         }
         let may_start = match part.order.release_command() {
-            ReleaseCommandOrder::Unspecified if part.report.release_command.is_some() => {
-                return Err("its ward has a release_command; upgrade the supervisor first".to_owned());
-            }
             ReleaseCommandOrder::Unspecified | ReleaseCommandOrder::Skip => true,
             ReleaseCommandOrder::Run if self.release_command_of(&part.order).is_none() => {
                 self.run_release_command(part)?;

@@ -92,9 +92,7 @@ impl Spool {
             Err(error) => {
                 static WARNING: Once = Once::new();
                 WARNING.call_once(|| {
-                    tracing::warn!(
-                        target: "wardkeep::proxy::http::buffering",
-                        "cannot buffer a slow body, so it holds a worker: {error}; set TMPDIR to a folder with room"
+                    tracing::warn!("cannot buffer a slow body, so it holds a worker: {error}; set TMPDIR to a folder with room"
                     );
                 });
                 self.room = Room::Ring(self.written);

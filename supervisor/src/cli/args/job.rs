@@ -23,7 +23,6 @@ pub enum JobCommand {
     #[command(after_help = "Example:\n  wardkeep job ls --state dead,failed")]
     Ls(JobListArgs),
     /// Show one job, and its reply if it is done
-    #[command(alias = "s")]
     Show {
         /// ID of the job, or its beginning
         id: String,
@@ -45,7 +44,6 @@ pub enum JobCommand {
     /// List the schedules of the supervisor's file, with their last result and their next time
     Schedules,
     /// Pause a queue: no more of its jobs start
-    #[command(alias = "p")]
     Pause {
         /// Name of the queue; without --queue, it is the service of the method
         queue: String,

@@ -20,8 +20,6 @@ pub enum NodeCommand {
         node: String,
     },
     /// Restart nodes: drain each one, then start its process again with the same PID
-    // These abbreviations were released, and would also fit `remove`.
-    #[command(aliases = ["r", "re"])]
     #[command(
         after_help = "Nodes restart one by one, or in batches (--batch). If one fails, no further nodes \
         are restarted.\nIf a node does not answer within 5s, its launcher restarts it, if it has one.\n\n\

@@ -27,25 +27,13 @@ const VERBS: [(&str, &str); 12] = [
 ];
 
 /// Verbs that need no noun, and names that other tools use for our commands.
-const SHORT: [(&str, &[&str]); 18] = [
+const SHORT: [(&str, &[&str]); 11] = [
     ("logs", &["ward", "logs"]),
     ("log", &["ward", "logs"]),
     ("tail", &["ward", "logs"]),
     ("ls", &["ward", "ls"]),
     ("list", &["ward", "ls"]),
     ("ps", &["ward", "ls"]),
-    // `web` begins with the same letter.
-    ("w", &["ward"]),
-    // So does `graph`.
-    ("g", &["group"]),
-    ("gr", &["group"]),
-    // And `requests` and `run`.
-    ("r", &["restart"]),
-    ("re", &["restart"]),
-    // And `down`.
-    ("d", &["deploy"]),
-    // And `upgrade`.
-    ("u", &["up"]),
     ("drain", &["node", "drain"]),
     ("undrain", &["node", "undrain"]),
     ("forget", &["node", "forget"]),
@@ -99,7 +87,6 @@ mod tests {
         for (typed, meant) in [
             ("logs x -f", "ward logs x -f"),
             ("-o json ps", "-o json ward ls"),
-            ("w ls", "ward ls"),
             ("nodes", "node ls"),
             ("nodes --sort age", "node ls --sort age"),
             ("wards show x", "ward show x"),

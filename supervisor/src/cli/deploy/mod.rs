@@ -69,7 +69,6 @@ pub(crate) async fn run(session: &Session, args: &DeployArgs) -> Result<Exit, Fa
         let action = if args.undo { "undo the deploy of" } else { "deploy" };
         confirm(&args.change, action, std::slice::from_ref(&scope)).await?;
     }
-    let http_requests = request.requests.len();
     let remedy = without_missing_nodes(&fleet, &request);
     let mut deploy = start(session, request).await.map_err(|failure| match remedy {
         Some(remedy) if failure.exit != Exit::Denied => {
@@ -77,9 +76,6 @@ pub(crate) async fn run(session: &Session, args: &DeployArgs) -> Result<Exit, Fa
         }
         _ => failure,
     })?;
-    if deploy.supplied_requests as usize != http_requests {
-        session.out.note("this supervisor ignores --requests for HTTP; upgrade it");
-    }
     session.out.progress(&scope);
     if !args.change.detach {
         let (seen, stages) = watch::channel(deploy.clone());
@@ -273,13 +269,5 @@ async fn start(session: &Session, request: DeployRequest) -> Result<Deploy, Fail
 
 async fn try_start(session: &Session, request: DeployRequest) -> Result<Deploy, Failure> {
     let mut client = DeploysClient::new(session.channel(&session.supervisor).await?);
-    let started = async {
-        client.start_deploy(session.request(request)).await.map_err(|status| match status.code() {
-            tonic::Code::Unimplemented => {
-                tonic::Status::failed_precondition("this supervisor has no deploys; upgrade it first")
-            }
-            _ => status,
-        })
-    };
-    session.answer(&session.supervisor, started).await
+    session.answer(&session.supervisor, client.start_deploy(session.request(request))).await
 }

@@ -89,9 +89,7 @@ fn advice(deploy: &Deploy, args: &DeployArgs, out: &Out) -> String {
     if deploy.outcome() == DeployOutcome::NotProven {
         return out.paragraph("Supply calls with --requests FILE, wait longer with --within or --warm-up, or pass --allow-unproven.", 0);
     }
-    // Earlier releases of wardkeep report no coverage, and know only `--expect-change`.
-    let breaking =
-        if deploy.coverage.is_some() { &deploy.breaking_changes } else { &deploy.unexpected_changes };
+    let breaking = &deploy.breaking_changes;
     if deploy.unexpected_changes.is_empty() {
         return String::new();
     }

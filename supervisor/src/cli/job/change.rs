@@ -98,16 +98,9 @@ pub(super) async fn matching(
         actor: actor(),
     };
     let sweep = async {
-        let too_old = |status: Status| match status.code() {
-            Code::Unimplemented => {
-                Status::failed_precondition("the supervisor is too old for filters; name the IDs")
-            }
-            _ => status,
-        };
         let mut client = BulkJobsClient::new(session.channel(&session.supervisor).await?);
         // Each step has the whole timeout.
-        let opened = async { client.change_jobs(wanted).await.map_err(too_old) };
-        let mut steps = session.answer(&session.supervisor, opened).await?;
+        let mut steps = session.answer(&session.supervisor, client.change_jobs(wanted)).await?;
         let mut progress = Progress::of(Path::new("-"));
         while let Some(step) =
             session.answer(&session.supervisor, async { steps.message().await.map(Response::new) }).await?

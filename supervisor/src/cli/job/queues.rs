@@ -61,18 +61,6 @@ pub(super) async fn limit(session: &Session, client: Client, args: &JobLimitArgs
         ));
     }
     let changed = change(session, client, v1::ChangeQueueRequest { name: queue, ..limits }).await?;
-    let is_set = |wanted: Option<_>, now: Option<prost_types::Duration>| {
-        wanted.is_none_or(|it| it == now.unwrap_or_default())
-    };
-    if tries.is_some_and(|tries| tries != changed.tries)
-        || !is_set(timeout, changed.timeout)
-        || !is_set(keep, changed.keep)
-    {
-        return Err(Failure::new(
-            Exit::Failed,
-            "the supervisor is too old for --tries, --try-timeout and --keep",
-        ));
-    }
     show(session, &[changed])
 }
 

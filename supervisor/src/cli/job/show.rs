@@ -55,22 +55,15 @@ pub(super) async fn ls(session: &Session, mut client: Client, args: &JobListArgs
             }
             Format::Json | Format::Table | Format::Wide => jobs.extend(page.jobs),
         }
-        let is_first = first.is_none();
         let queues = first.get_or_insert(page.queues);
         page_token = page.next_page_token;
-        if page_token.is_empty() || listed >= most {
-            // Supervisors of earlier releases have no tokens, but the counts are those of the first page.
+        if page_token.is_empty() {
+            break (queues, 0);
+        }
+        if listed >= most {
+            // The counts are those of the first page, and jobs may have been added since.
             let more = matches(queues, queue, &states).saturating_sub(listed.into());
-            break (
-                queues,
-                if !page_token.is_empty() {
-                    more.max(1)
-                } else if is_first {
-                    more
-                } else {
-                    0
-                },
-            );
+            break (queues, more.max(1));
         }
     };
     let counts = || in_each_state(queues.iter().filter(|it| ["", &it.name].contains(&queue.as_str())));

@@ -94,7 +94,7 @@ pub(super) async fn check(program: &Path) -> Result<(), String> {
         });
     }
     if !String::from_utf8_lossy(&ended.stdout).contains(ANSWER) {
-        return Err(format!("{} cannot take over; that needs wardkeep 0.1.2 or later", program.display()));
+        return Err(format!("{} cannot take over; it is no wardkeep, or too old", program.display()));
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The manual is complete and short, and old links to its pages work.
+//! The manual is complete and short.
 
 use crate::{
     assert_none,
@@ -8,33 +8,12 @@ use crate::{
 
 const SUMMARY: &str = "docs/SUMMARY.md";
 
-/// People have linked to these paths in `docs/`.
-const PUBLISHED: &str = "backup call-trees command comparison compose configuration console deploys errors faults \
-    first-service glossary high-availability history hosting http install jobs kubernetes \
-    metrics overload patterns production proxy quickstart replication replication-node results \
-    sat-portfolio security serving testing tutorial up upgrades wards";
-
 #[test]
 fn every_page_is_in_the_table_of_contents() {
     let summary = Page::read(SUMMARY);
     let listed: Vec<_> = links(&summary).map(|link| format!("docs/{link}")).collect();
     let pages = entries().into_iter().filter(|path| path.starts_with("docs/") && path.ends_with(".md"));
-    let pages =
-        pages.filter(|path| !PUBLISHED.split_whitespace().any(|name| *path == format!("docs/{name}.md")));
     assert_none(&pages.filter(|path| path != SUMMARY && !listed.contains(path)).collect::<Vec<_>>());
-}
-
-#[test]
-fn old_paths_lead_to_their_pages_in_the_repository_and_in_the_book() {
-    let book = read("book.toml");
-    for name in PUBLISHED.split_whitespace() {
-        let old = Page::read(&format!("docs/{name}.md"));
-        let page = links(&old).next().unwrap().trim_end_matches(".md");
-        assert!(
-            book.contains(&format!("\"/{name}.html\" = \"{page}.html\"")),
-            "book.toml does not redirect {name}"
-        );
-    }
 }
 
 #[test]
