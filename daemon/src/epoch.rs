@@ -4,15 +4,11 @@
 //! It is the Unix time of the start in milliseconds, or one more than the last epoch in the data directory,
 //! whichever is higher. So it grows even if the clock was set back.
 
-use std::{
-    fs,
-    io::{self, Write as _},
-    os::unix::fs::DirBuilderExt as _,
-    path::Path,
-};
+use std::{fs, io, os::unix::fs::DirBuilderExt as _, path::Path};
 
 use chrono::Utc;
 use wardkeep_proto::Error;
+use wardkeep_server::whole_file;
 
 use crate::{disk, error::SupervisorError};
 
@@ -52,7 +48,7 @@ pub(crate) fn next(data_dir: Option<&Path>) -> Result<Epoch, Error> {
         Err(e) => return Err(cannot(e).into()),
     };
     let number = last.map_or(now, |last| now.max(last.saturating_add(1)));
-    match replace(dir, &file, number) {
+    match whole_file::replace(&file, format!("{number}\n").as_bytes(), whole_file::READABLE) {
         // The clock alone makes the next epoch higher, unless it is set back meanwhile.
         Err(error) if disk::is_full(dir) => {
             tracing::warn!("the epoch is not saved: {}: {error}", file.display())
@@ -88,16 +84,6 @@ fn lock(dir: &Path) -> Result<Lock, Error> {
         }
         Err(fs::TryLockError::Error(e)) => Err(cannot(e).into()),
     }
-}
-
-/// Replaces the file atomically: writes a new file, syncs it and renames it.
-fn replace(dir: &Path, file: &Path, number: u64) -> io::Result<()> {
-    let new = dir.join("epoch.new");
-    let mut out = fs::File::create(&new)?;
-    writeln!(out, "{number}")?;
-    out.sync_all()?;
-    fs::rename(&new, file)?;
-    fs::File::open(dir)?.sync_all()
 }
 
 #[cfg(test)]

@@ -1,9 +1,10 @@
 //! Writes the numbers that each request needs. `std::fmt` takes several times as many instructions for them.
 
+use core::fmt::NumBuffer;
 use std::{io::Write as _, net::IpAddr};
 
-pub(crate) fn write_number(text: &mut Vec<u8>, number: impl itoa::Integer) {
-    text.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
+pub(crate) fn write_number(text: &mut Vec<u8>, number: u64) {
+    text.extend_from_slice(number.format_into(&mut NumBuffer::new()).as_bytes());
 }
 
 /// Writes the last digits of a number, with zeros in front.
@@ -20,7 +21,7 @@ pub(crate) fn write_address(text: &mut Vec<u8>, address: IpAddr) {
     match address {
         IpAddr::V4(address) => {
             for octet in address.octets() {
-                write_number(text, octet);
+                write_number(text, octet.into());
                 text.push(b'.');
             }
             text.pop();

@@ -2,9 +2,9 @@
 
 use std::{
     convert::Infallible,
-    fs::{self, DirBuilder, File},
+    fs::{self, DirBuilder},
     future::pending,
-    io::{self, ErrorKind, Write as _},
+    io::{self, ErrorKind},
     os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
     time::Duration,
@@ -14,6 +14,7 @@ use tokio::{task::spawn_blocking, time::sleep};
 use wardkeep_client::{Member, Replicated};
 use wardkeep_proto::v1::DirectoryView;
 use wardkeep_server::checksum;
+use wardkeep_server::whole_file;
 
 /// The shortest time between two writes, and between two tries of one that has failed.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -70,14 +71,5 @@ pub(super) async fn keep(path: Option<PathBuf>, channel: &Replicated) -> Infalli
 fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let folder = path.parent().unwrap_or(path);
     DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-    // Several processes may share the file, as during an upgrade.
-    let new = path.with_extension(format!("{}.new", std::process::id()));
-    let replace = || {
-        let mut file = File::create(&new)?;
-        file.write_all(bytes)?;
-        file.sync_data()?;
-        fs::rename(&new, path)?;
-        File::open(folder)?.sync_all()
-    };
-    replace().inspect_err(|_| _ = fs::remove_file(&new))
+    whole_file::replace(path, bytes, whole_file::READABLE)
 }

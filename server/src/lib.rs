@@ -9,6 +9,7 @@
 //! * [`error_buffer`]: errors that wait to be sent to the supervisor;
 //! * [`telemetry`]: log lines, and spans for OpenTelemetry;
 //! * `web_port`, `metrics`: a port for browsers and for Prometheus;
+//! * `whole_file`: replaces a file in one step;
 //! * `log_queue`: writes to stderr, and never waits for its reader;
 //! * `wire`, `event_text`: convert the messages of `wardkeep.v1` to the steward's types and to text;
 //! * `config_diff`: finds what has changed in a configuration;
@@ -86,6 +87,8 @@ pub mod variables;
 #[doc(hidden)]
 pub mod web_port;
 pub mod well_formed;
+#[doc(hidden)]
+pub mod whole_file;
 #[doc(hidden)]
 pub mod wire;
 

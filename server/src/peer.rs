@@ -2,25 +2,25 @@
 //! told apart by their user. On Linux, the kernel knows the user of a connection (sock_diag(7)).
 
 use std::{
-    io,
+    io::{self, Read as _, Write as _},
     net::{IpAddr, Ipv6Addr, SocketAddr},
     time::Duration,
 };
 
+use netlink_packet_core::{NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
+use netlink_packet_sock_diag::{
+    SockDiagMessage,
+    constants::{AF_INET, AF_INET6, IPPROTO_TCP, TCP_ESTABLISHED, TCP_LISTEN, TCP_SYN_RECV},
+    inet::{ExtensionFlags, InetRequest, InetResponseHeader, SocketId, StateFlags},
+};
 use nix::unistd::geteuid;
+use socket2::{Socket, Type};
 use tokio::{net::TcpStream, time::timeout};
 use tower::{BoxError, ServiceExt as _, retry::backoff::Backoff as _, service_fn};
 use wardkeep_proto::{
     endpoint::{reconnect_backoff, tcp_connector},
     tls::{Connector, boxed},
 };
-
-/// States of a TCP socket, from `tcp_states.h`.
-const ESTABLISHED: u8 = 1;
-
-const SYN_RECEIVED: u8 = 3;
-
-const LISTENING: u8 = 10;
 
 /// The first and the longest pause between two checks whether a connection has been accepted.
 const POLL_PAUSES: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(100));
@@ -102,7 +102,7 @@ pub fn user_name(user: u32) -> String {
 pub(crate) fn user_of(local: &SocketAddr, remote: &SocketAddr) -> Option<u32> {
     let end = socket_end(local, remote)?;
     // The kernel reports user 0 for a closed socket, which must not pass for root.
-    (end.state == ESTABLISHED && end.inode != 0).then_some(end.user)
+    (end.state == TCP_ESTABLISHED && end.inode != 0).then_some(end.uid)
 }
 
 /// Waits until a connection that this process opened is accepted, and returns the user of the program that
@@ -116,77 +116,51 @@ pub async fn accepted_by(stream: &TcpStream) -> io::Result<Option<u32>> {
     let mut pauses = reconnect_backoff(POLL_PAUSES.0, POLL_PAUSES.1);
     loop {
         match socket_end(&local, &remote) {
-            Some(SocketEnd { state: ESTABLISHED | SYN_RECEIVED, inode: 0, .. }) => {
+            Some(InetResponseHeader { state: TCP_ESTABLISHED | TCP_SYN_RECV, inode: 0, .. }) => {
                 pauses.next_backoff().await
             }
-            Some(SocketEnd { state: ESTABLISHED, user, .. }) => return Ok(Some(user)),
+            Some(InetResponseHeader { state: TCP_ESTABLISHED, uid, .. }) => return Ok(Some(uid)),
             // The kernel returns a listener if it does not find the connection itself.
-            None | Some(SocketEnd { state: LISTENING, .. }) => return stream.peer_addr().map(|_| None),
+            None | Some(InetResponseHeader { state: TCP_LISTEN, .. }) => {
+                return stream.peer_addr().map(|_| None);
+            }
             Some(_) => return Err(io::ErrorKind::ConnectionReset.into()),
         }
     }
 }
 
-/// What the kernel reports about one end of a connection.
-struct SocketEnd {
-    state: u8,
-    user: u32,
-    /// 0 if no program owns the socket: not yet, or no longer.
-    inode: u32,
-}
-
-/// Looks up the other end of a local connection.
-#[cfg(target_os = "linux")]
-fn socket_end(local: &SocketAddr, remote: &SocketAddr) -> Option<SocketEnd> {
-    use std::io::{Read as _, Write as _};
-
-    use socket2::{Domain, Protocol, Socket, Type};
-
-    const AF_NETLINK: i32 = 16;
-    const NETLINK_SOCK_DIAG: i32 = 4;
-    const SOCK_DIAG_BY_FAMILY: u16 = 20;
-    const NLM_F_REQUEST: u16 = 1;
-    const REQUEST_BYTES: u32 = 16 + 56;
-    /// The header, and `inet_diag_msg` including its inode.
-    const ANSWER_BYTES: usize = 16 + 72;
-
-    let (family, [source, destination]) = match (remote.ip().to_canonical(), local.ip().to_canonical()) {
-        (IpAddr::V4(remote), IpAddr::V4(local)) => {
-            (2_u8, [remote, local].map(|ip| u128::from(ip.to_bits()) << 96))
-        }
-        (IpAddr::V6(remote), IpAddr::V6(local)) => (10, [remote, local].map(Ipv6Addr::to_bits)),
-        _ => return None,
+/// Asks the kernel about the other end of a local connection. Its inode is 0 if no program owns it: not yet, or no longer.
+fn socket_end(local: &SocketAddr, remote: &SocketAddr) -> Option<InetResponseHeader> {
+    let socket_id = SocketId {
+        source_address: remote.ip().to_canonical(),
+        source_port: remote.port(),
+        destination_address: local.ip().to_canonical(),
+        destination_port: local.port(),
+        interface_id: 0,
+        // Any cookie.
+        cookie: [0xff; 8],
     };
-    let mut request = Vec::with_capacity(REQUEST_BYTES as usize);
-    request.extend(REQUEST_BYTES.to_ne_bytes());
-    request.extend([SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST].map(u16::to_ne_bytes).concat());
-    request.extend([0; 8]);
-    request.extend([family, 6, 0, 0]);
-    // In any state. The caller checks which.
-    request.extend(u32::MAX.to_ne_bytes());
-    request.extend([remote.port(), local.port()].map(u16::to_be_bytes).concat());
-    request.extend([source, destination].map(u128::to_be_bytes).concat());
-    // On any interface, with any cookie.
-    request.extend([0, u32::MAX, u32::MAX].map(u32::to_ne_bytes).concat());
+    let mut request = NetlinkMessage::from(SockDiagMessage::InetRequest(InetRequest {
+        family: if socket_id.source_address.is_ipv4() { AF_INET } else { AF_INET6 },
+        protocol: IPPROTO_TCP,
+        extensions: ExtensionFlags::empty(),
+        states: StateFlags::all(),
+        socket_id,
+    }));
+    request.header.flags = NLM_F_REQUEST;
+    request.finalize();
+    let mut buffer = [0; 512];
+    request.serialize(&mut buffer);
 
     let mut kernel =
-        Socket::new(Domain::from(AF_NETLINK), Type::DGRAM, Some(Protocol::from(NETLINK_SOCK_DIAG))).ok()?;
+        Socket::new(libc::AF_NETLINK.into(), Type::DGRAM, Some(libc::NETLINK_SOCK_DIAG.into())).ok()?;
     kernel.set_read_timeout(Some(Duration::from_millis(100))).ok()?;
-    kernel.write_all(&request).ok()?;
-    let mut answer = [0; 512];
-    let length = kernel.read(&mut answer).ok()?;
-    let number = |at: usize| answer.get(at..at + 4)?.try_into().ok().map(u32::from_ne_bytes);
-    let kind = answer.get(4..6)?.try_into().ok().map(u16::from_ne_bytes)?;
-    if length < ANSWER_BYTES || kind != SOCK_DIAG_BY_FAMILY {
-        return None;
+    kernel.write_all(&buffer[..request.buffer_len()]).ok()?;
+    let length = kernel.read(&mut buffer).ok()?;
+    match NetlinkMessage::deserialize(&buffer[..length]).ok()?.payload {
+        NetlinkPayload::InnerMessage(SockDiagMessage::InetResponse(answer)) => Some(answer.header),
+        _ => None,
     }
-    Some(SocketEnd { state: answer[17], user: number(80)?, inode: number(84)? })
-}
-
-/// Not available on this system.
-#[cfg(not(target_os = "linux"))]
-fn socket_end(_: &SocketAddr, _: &SocketAddr) -> Option<SocketEnd> {
-    None
 }
 
 /// Connects to a supervisor over TCP, and checks who is listening on the other side.

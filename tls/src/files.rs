@@ -1,14 +1,15 @@
 //! The directory with the certificate of this machine. Its files have the names that Kubernetes and cert-manager use.
 
 use std::{
-    fs::{self, File, OpenOptions},
+    fs::{self, File, Permissions},
     io::{self, Write as _},
-    os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, fchown, lchown},
+    os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, fchown, lchown},
     path::{Path, PathBuf},
 };
 
+use encoding_rs::UTF_8;
 use nix::unistd::geteuid;
-use wardkeep_proto::{new_id, v1::CertificateFiles};
+use wardkeep_proto::v1::CertificateFiles;
 
 use crate::error::TlsError;
 
@@ -57,7 +58,8 @@ pub(crate) fn stamp(path: &Path) -> Stamp {
 }
 
 pub(crate) fn read(path: &Path) -> Result<String, TlsError> {
-    fs::read_to_string(path).map_err(|why| TlsError::file(path, why))
+    let bytes = fs::read(path).map_err(|why| TlsError::file(path, why))?;
+    Ok(UTF_8.decode(&bytes).0.into_owned())
 }
 
 /// Set it to `1` to use a key that other users can read.
@@ -144,20 +146,16 @@ pub(crate) fn create_dir(dir: &Path) -> Result<(), TlsError> {
 
 /// Replaces a file at once, so that nobody reads half of it.
 pub(crate) fn write(path: &Path, text: &str, mode: u32) -> Result<(), TlsError> {
-    // Several processes may share the directory.
-    let new = path.with_extension(format!("{}.new", new_id()));
     let replace = || {
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&new)?;
+        let mut file =
+            tempfile::Builder::new().permissions(Permissions::from_mode(mode)).tempfile_in(parent(path))?;
         fchown(&file, owner_for(path)?, None)?;
         file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&new, path)?;
+        file.as_file().sync_all()?;
+        file.persist(path)?;
         File::open(parent(path))?.sync_all()
     };
-    replace().map_err(|why| {
-        let _ = fs::remove_file(&new);
-        TlsError::file(path, why)
-    })
+    replace().map_err(|why| TlsError::file(path, why))
 }
 
 #[cfg(test)]

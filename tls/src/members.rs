@@ -111,7 +111,7 @@ impl MemberTls {
         let mut config = match &self.certificate {
             None => config.with_no_client_auth(),
             Some((chain, key)) => {
-                let secret = PrivateKeyDer::from_pem_slice(without_mark(&files::read_secret(key)?));
+                let secret = PrivateKeyDer::from_pem_slice(files::read_secret(key)?.as_bytes());
                 let secret = secret.map_err(|_| {
                     TlsError::file(key, "it has no key in PEM; encrypted keys are not supported")
                 })?;
@@ -138,12 +138,8 @@ impl ClientTls for MemberTls {
     }
 }
 
-fn without_mark(text: &str) -> &[u8] {
-    text.trim_start_matches('\u{feff}').as_bytes()
-}
-
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(without_mark(&files::read(path)?)).collect();
+    let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(files::read(path)?.as_bytes()).collect();
     read.ok()
         .filter(|all| !all.is_empty())
         .ok_or_else(|| TlsError::file(path, "it has no certificate in PEM"))

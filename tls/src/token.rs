@@ -50,9 +50,9 @@ impl FromStr for Token {
     type Err = TlsError;
 
     fn from_str(text: &str) -> Result<Self, TlsError> {
+        let (text, _) = encoding_rs::UTF_8.decode_with_bom_removal(text.as_bytes());
         let parts = || {
-            let (hashes, supervisor) =
-                text.trim_start_matches('\u{feff}').trim().strip_prefix("wk1.")?.split_once('@')?;
+            let (hashes, supervisor) = text.trim().strip_prefix("wk1.")?.split_once('@')?;
             let (authority, secret) = hashes.split_once('.')?;
             supervisor.parse::<http::uri::Authority>().ok()?.port()?;
             let token =

@@ -6,6 +6,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
+use wardkeep_server::whole_file;
 
 use super::{Project, unless_full};
 
@@ -45,8 +46,10 @@ impl Started {
     /// # Errors
     /// Fails unless it is written, or the disk is full.
     pub fn write(&self, project: &Project) -> io::Result<()> {
-        let new = project.path(&format!("{FILE}.new"));
-        let written = fs::write(&new, serde_json::to_vec(self)?);
-        unless_full(written.and_then(|()| fs::rename(new, project.path(FILE))))
+        unless_full(whole_file::replace(
+            &project.path(FILE),
+            &serde_json::to_vec(self)?,
+            whole_file::READABLE,
+        ))
     }
 }

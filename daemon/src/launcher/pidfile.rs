@@ -14,6 +14,7 @@ use nix::{
     unistd::Pid,
 };
 use procfs::process::Stat;
+use wardkeep_server::whole_file;
 
 /// A process on this machine, identified across reuse of its PID.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,9 +68,8 @@ fn path(dir: &Path, node: &str) -> PathBuf {
 
 /// Writes a node's PID file. It is replaced in one step, so it is never incomplete.
 pub(crate) fn remember(dir: &Path, node: &str, process: &Process) -> io::Result<()> {
-    let beside = dir.join(format!("{node}.pid.new"));
-    fs::write(&beside, format!("{} {}\n", process.pid, process.started))?;
-    fs::rename(beside, path(dir, node))
+    let line = format!("{} {}\n", process.pid, process.started);
+    whole_file::replace(&path(dir, node), line.as_bytes(), whole_file::READABLE)
 }
 
 /// Removes the PID file of a process that has ended.

@@ -22,6 +22,7 @@ use wardkeep_config::file::SupervisorConfig;
 use wardkeep_proto::v1;
 use wardkeep_report::{alarms::Diagnosis, format::now};
 use wardkeep_server::error_buffer::ErrorBuffer;
+use wardkeep_server::whole_file;
 
 use self::recipient::{Recipient, SavedProblem};
 use crate::{error::SupervisorError, fleet::errors::report, launcher::command::run_to_end};
@@ -93,6 +94,7 @@ async fn load(file: Option<&Path>) -> Option<BTreeMap<String, Recipient>> {
 
 async fn save(file: &Path, recipients: &BTreeMap<String, Recipient>) -> io::Result<()> {
     let saved: Saved = recipients.iter().map(|(name, it)| (name.clone(), it.saved())).collect();
-    fs::write(file.with_extension("new"), serde_json::to_vec(&saved)?).await?;
-    fs::rename(file.with_extension("new"), file).await
+    let content = serde_json::to_vec(&saved)?;
+    let file = file.to_owned();
+    tokio::task::spawn_blocking(move || whole_file::replace(&file, &content, whole_file::READABLE)).await?
 }

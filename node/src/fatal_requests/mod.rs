@@ -24,12 +24,13 @@ use std::{
 };
 
 use arc_swap::ArcSwapOption;
+use siphasher::sip::SipHasher24;
 use tokio::time::Instant;
 use uuid::Uuid;
 use wardkeep_proto::{sync::Mutex, v1};
 
 use self::{
-    call_file::{CallFile, Run, Stamped, was_harmless},
+    call_file::{CallFile, Run, Stamped},
     successes::Successes,
 };
 
@@ -43,13 +44,9 @@ const BLOCKED_ALONE: Duration = Duration::from_secs(10 * 60);
 /// So much of a request tells it from others, in bytes. Hashing all of a long one would take too much time.
 const ENOUGH: usize = 64 * 1024;
 
-/// SipHash 2-4. The standard library recommends another type for maps, but that one has no key.
-#[expect(deprecated)]
-type KeyedHasher = std::hash::SipHasher;
-
-#[expect(deprecated)]
-pub(crate) fn hasher([first, second]: [u64; 2]) -> KeyedHasher {
-    KeyedHasher::new_with_keys(first, second)
+/// Other processes and stored releases depend on these hashes.
+pub(crate) fn hasher([first, second]: [u64; 2]) -> SipHasher24 {
+    SipHasher24::new_with_keys(first, second)
 }
 
 /// See the [module](self).
@@ -204,7 +201,7 @@ pub(crate) struct Recogniser {
 }
 
 struct Begun {
-    hasher: KeyedHasher,
+    hasher: SipHasher24,
     header: [u8; HEADER],
     seen: usize,
 }

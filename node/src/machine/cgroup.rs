@@ -6,7 +6,10 @@ use std::{
     sync::LazyLock,
 };
 
-use procfs::process::{MountInfo, Process};
+use procfs::{
+    ProcessCGroup,
+    process::{MountInfo, Process},
+};
 
 /// The folders of a controller such as `memory`: that of this process, and then those above it, as far as they can be seen.
 pub(super) fn folders(controller: &str) -> Vec<PathBuf> {
@@ -14,22 +17,21 @@ pub(super) fn folders(controller: &str) -> Vec<PathBuf> {
         let all = Process::myself().and_then(|it| it.mountinfo()).into_iter().flatten();
         all.filter(|mount| mount.fs_type.starts_with("cgroup")).collect()
     });
-    let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let own = Process::myself().and_then(|it| it.cgroups()).map_or_default(|groups| groups.0);
     folders_in(&own, &MOUNTS, controller).unwrap_or_default()
 }
 
-fn folders_in(own: &str, mounts: &[MountInfo], controller: &str) -> Option<Vec<PathBuf>> {
-    let path_of = |wanted: &str| {
-        let mut lines = own.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
-        lines.find(|(controllers, _)| controllers.split(',').any(|it| it == wanted)).map(|(_, path)| path)
-    };
-    let (path, mount) = match path_of(controller) {
-        Some(path) => (path, mounts.iter().rfind(|it| it.super_options.contains_key(controller))?),
-        None => (path_of("")?, mounts.iter().rfind(|it| it.fs_type == "cgroup2")?),
+fn folders_in(own: &[ProcessCGroup], mounts: &[MountInfo], controller: &str) -> Option<Vec<PathBuf>> {
+    let of_version_1 = own.iter().find(|group| group.controllers.iter().any(|it| it == controller));
+    let (group, mount) = match of_version_1 {
+        Some(group) => (group, mounts.iter().rfind(|it| it.super_options.contains_key(controller))?),
+        None => {
+            (own.iter().find(|it| it.hierarchy == 0)?, mounts.iter().rfind(|it| it.fs_type == "cgroup2")?)
+        }
     };
 
     // A container may have only its own group mounted.
-    let inner = Path::new(path).strip_prefix(&mount.root).ok()?;
+    let inner = Path::new(&group.pathname).strip_prefix(&mount.root).ok()?;
     Some(inner.ancestors().map(|it| mount.mount_point.join(it)).collect())
 }
 
@@ -46,11 +48,14 @@ pub(super) fn field(text: &str, key: &str) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use procfs::{FromRead as _, ProcessCGroups};
+
     use super::*;
 
     fn found(own: &str, mounts: &[&str]) -> Vec<PathBuf> {
         let mounts = Vec::from_iter(mounts.iter().map(|line| MountInfo::from_line(line).unwrap()));
-        folders_in(own, &mounts, "memory").unwrap_or_default()
+        folders_in(&ProcessCGroups::from_read(own.as_bytes()).unwrap().0, &mounts, "memory")
+            .unwrap_or_default()
     }
 
     #[test]

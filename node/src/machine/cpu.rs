@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use procfs::process::Process;
+use procfs::{Current as _, CurrentSI as _, KernelStats, LoadAverage, process::Process};
 
 use super::cgroup::{self, field, number};
 
@@ -21,7 +21,7 @@ pub(super) struct Counters {
     idle: u64,
     /// Those that the host of a virtual machine has given to others.
     stolen: u64,
-    load: String,
+    load: f32,
     quotas: Vec<Quota>,
 }
 
@@ -38,26 +38,22 @@ impl Counters {
         let is_allowed = |cpu| {
             allowed.as_ref().is_none_or(|all| all.iter().any(|(from, to)| (*from..=*to).contains(&cpu)))
         };
-        let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
         let mut counters = Self {
-            load: load.split(' ').next().unwrap_or_default().to_owned(),
+            load: LoadAverage::current().map_or_default(|load| load.one),
             quotas: cgroup::folders("cpu").iter().filter_map(|folder| Quota::read(folder)).collect(),
             ..Self::default()
         };
 
-        for line in fs::read_to_string("/proc/stat").unwrap_or_default().lines() {
-            let Some((cpu, ticks)) = line.strip_prefix("cpu").and_then(|rest| rest.split_once(' ')) else {
-                break;
-            };
-            let ticks = Vec::from_iter(ticks.split(' ').take(8).filter_map(|it| it.parse::<u64>().ok()));
-            if let [_, _, _, idle, waiting_for_disk, _, _, stolen] = ticks[..]
-                && cpu.parse().is_ok_and(is_allowed)
-            {
-                counters.processors += 1;
-                counters.ticks += ticks.iter().sum::<u64>();
-                counters.idle += idle + waiting_for_disk;
-                counters.stolen += stolen;
-            }
+        let times = KernelStats::current().map_or_default(|stats| stats.cpu_time);
+        for (_, time) in (0..).zip(times).filter(|(cpu, _)| is_allowed(*cpu)) {
+            let idle = time.idle + time.iowait.unwrap_or_default();
+            let stolen = time.steal.unwrap_or_default();
+            let interrupts = time.irq.unwrap_or_default() + time.softirq.unwrap_or_default();
+
+            counters.processors += 1;
+            counters.ticks += time.user + time.nice + time.system + interrupts + idle + stolen;
+            counters.idle += idle;
+            counters.stolen += stolen;
         }
         counters
     }
@@ -87,7 +83,7 @@ impl Counters {
             format!("{} processors were", self.processors)
         };
         (idle < LEAST_IDLE)
-            .then(|| format!("its {processors} {} % busy, at a load of {}{stolen}", 100 - idle, self.load))
+            .then(|| format!("its {processors} {} % busy, at a load of {:.2}{stolen}", 100 - idle, self.load))
     }
 }
 
@@ -129,7 +125,7 @@ mod tests {
             )
             .unwrap();
             let quotas = vec![Quota::read(folder.path()).unwrap()];
-            Counters { processors: 2, ticks, idle, stolen: 0, load: "9.50".to_owned(), quotas }
+            Counters { processors: 2, ticks, idle, stolen: 0, load: 9.5, quotas }
         };
         let shortage = |idle, throttled| at(200, idle, throttled).shortage_since(&at(0, 0, 0));
 

@@ -4,6 +4,8 @@
 
 use std::{fmt, fs, path::Path};
 
+use procfs::{Current as _, Meminfo};
+
 use super::cgroup::{self, field, number};
 
 /// The machine, or the cgroup that has less free. In bytes.
@@ -16,9 +18,9 @@ pub(crate) struct Memory {
 
 impl Memory {
     pub(super) fn read() -> Option<Self> {
-        let info = fs::read_to_string("/proc/meminfo").ok()?;
-        let total = field(&info, "MemTotal:")? << 10;
-        let machine = Self { free: field(&info, "MemAvailable:")? << 10, total, is_of_cgroup: false };
+        let info = Meminfo::current().ok()?;
+        let total = info.mem_total;
+        let machine = Self { free: info.mem_available?, total, is_of_cgroup: false };
 
         let groups = cgroup::folders("memory");
         let limited = groups.iter().filter_map(|folder| Self::of_cgroup(folder, total));
@@ -59,7 +61,8 @@ pub(super) fn count_kills() -> Option<u64> {
     let of_cgroup = |folder: &Path| {
         count(&folder.join("memory.events")).or_else(|| count(&folder.join("memory.oom_control")))
     };
-    cgroup::folders("memory").iter().find_map(|it| of_cgroup(it)).or_else(|| count(Path::new("/proc/vmstat")))
+    let of_machine = || Some(procfs::vmstat().ok()?.get("oom_kill")?.cast_unsigned());
+    cgroup::folders("memory").iter().find_map(|it| of_cgroup(it)).or_else(of_machine)
 }
 
 #[cfg(test)]

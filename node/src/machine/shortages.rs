@@ -1,8 +1,9 @@
 //! Says what the machine is short of, with the kernel's figures. Whether that harms anybody is for the supervisor to say.
 
-use std::{collections::BTreeMap, fs, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use procfs::process::{LimitValue, Process};
+use procfs::sys::fs::{FileState, file_nr};
 use tokio::time::Instant;
 use wardkeep_proto::v1::{self, Resource};
 use wardkeep_server::open_files;
@@ -51,10 +52,7 @@ fn files_if_used_up(pid: i32) -> Option<(u64, u64)> {
 }
 
 fn files_of_machine() -> Option<String> {
-    let text = fs::read_to_string("/proc/sys/fs/file-nr").ok()?;
-    let mut numbers = text.split_whitespace().filter_map(|it| it.parse::<u64>().ok());
-    let open = numbers.next()?;
-    let limit = numbers.next_back()?;
+    let FileState { allocated: open, max: limit, .. } = file_nr().ok()?;
     (open >= limit - limit / 100)
         .then(|| format!("the machine has {open} of {limit} open; raise fs.file-max"))
 }

@@ -8,6 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use encoding_rs::UTF_8;
 use wardkeep_server::{
     secrets,
     variables::{MAX_BYTES, substitute_noting_unset},
@@ -144,27 +145,14 @@ type Wrong = (usize, String);
 
 /// UTF-8, or UTF-16 with a byte order mark, with plain line ends.
 fn text(bytes: &[u8]) -> Result<String, Wrong> {
-    let wide = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        let units = rest.as_chunks().0.iter().copied().map(unit);
-        char::decode_utf16(units).map(|it| it.unwrap_or('\0')).collect()
-    };
-    let text: String = match bytes {
-        [0xff, 0xfe, rest @ ..] => wide(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => wide(rest, u16::from_be_bytes),
-        _ => bytes
-            .utf8_chunks()
-            .flat_map(|it| [it.valid(), if it.invalid().is_empty() { "" } else { "\0" }])
-            .collect(),
-    };
-    match text.split_once('\0') {
-        Some((before, _)) => Err((
-            before.split('\n').count(),
-            "this line is in another encoding; save the file as UTF-8".into(),
-        )),
-        None => Ok(text
-            .trim_start_matches('\u{feff}')
-            .replace(if text.contains('\n') { "\r\n" } else { "\r" }, "\n")),
+    let (text, _, is_damaged) = UTF_8.decode(bytes);
+    // UTF-16 without a byte order mark is valid UTF-8 with many zeros.
+    let is_foreign = |it: char| it == '\0' || is_damaged && it == char::REPLACEMENT_CHARACTER;
+    if let Some((before, _)) = text.split_once(is_foreign) {
+        let line = before.split('\n').count();
+        return Err((line, "this line is in another encoding; save the file as UTF-8".into()));
     }
+    Ok(text.replace(if text.contains('\n') { "\r\n" } else { "\r" }, "\n"))
 }
 
 fn parse(path: &Path, text: &str, outer: Outer<'_>, variables: &mut Variables) -> Result<(), Wrong> {

@@ -3,9 +3,12 @@
 //! It is the proportional set size (see proc_pid_smaps(5)) of anonymous and shared memory. So a page that forked workers
 //! share counts once, and the pages of files on disk do not count.
 
-use std::{fs, io, sync::Once};
+use std::sync::Once;
 
-use procfs::process::Process;
+use procfs::{
+    ProcError,
+    process::{Process, SmapsRollup},
+};
 
 /// The footprint of these processes together, in bytes. The kernel walks their page tables for it, so call it rarely, and
 /// on a thread that may block.
@@ -36,15 +39,16 @@ fn total(processes: impl Iterator<Item = Measured>) -> u64 {
 
 /// `None` if the process has ended.
 fn measure(pid: i32) -> Option<Measured> {
-    let rollup = fs::read_to_string(format!("/proc/{pid}/smaps_rollup"));
-    if let Some(bytes) = rollup.as_deref().ok().and_then(share) {
+    let process = Process::new(pid).ok()?;
+    let rollup = process.smaps_rollup();
+    if let Some(bytes) = rollup.as_ref().ok().and_then(share) {
         return Some(Measured::Share(bytes));
     }
-    let status = Process::new(pid).ok()?.status().ok()?;
+    let status = process.status().ok()?;
     let bytes = (status.rssanon? + status.rssshmem?) << 10;
     static WARNING: Once = Once::new();
     WARNING.call_once(|| {
-        let is_denied = rollup.is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied);
+        let is_denied = matches!(rollup, Err(ProcError::PermissionDenied(_)));
         let remedy = if is_denied { "give the node the capability SYS_PTRACE" } else { "use a newer Linux" };
         tracing::warn!(
             pid,
@@ -54,23 +58,26 @@ fn measure(pid: i32) -> Option<Measured> {
     Some(Measured::Whole(bytes))
 }
 
-/// Reads `smaps_rollup`. `None` if the kernel is too old to tell the kinds of memory apart.
-pub(super) fn share(rollup: &str) -> Option<u64> {
-    let kib = |key: &str| {
-        let value = rollup.lines().find_map(|line| line.strip_prefix(key))?;
-        value.trim_end_matches("kB").trim().parse::<u64>().ok()
-    };
+/// `None` if the kernel is too old to tell the kinds of memory apart.
+pub(super) fn share(rollup: &SmapsRollup) -> Option<u64> {
+    let bytes = &rollup.memory_map_rollup.0.first()?.extension.map;
     // An allocator has given these pages back, but the kernel has not needed them yet.
-    let freed = kib("LazyFree:").unwrap_or_default();
-    Some((kib("Pss_Anon:")?.saturating_sub(freed) + kib("Pss_Shmem:")?) << 10)
+    let freed = bytes.get("LazyFree").copied().unwrap_or_default();
+    Some(bytes.get("Pss_Anon")?.saturating_sub(freed) + bytes.get("Pss_Shmem")?)
 }
 
 #[cfg(test)]
 mod tests {
+    use procfs::FromRead as _;
+
     use super::{Measured::*, *};
 
     #[test]
     fn files_and_freed_pages_do_not_count_and_shared_memory_does() {
+        let share = |lines: &str| {
+            let text = format!("1000-2000 ---p 00000000 00:00 0 [rollup]\n{lines}");
+            share(&SmapsRollup::from_read(text.as_bytes()).unwrap())
+        };
         let rollup = "Rss:  9000 kB\nPss:  5320 kB\nPss_Anon:  300 kB\nPss_File:  5000 kB\nPss_Shmem:  20 kB\nLazyFree:  100 kB\n";
         assert_eq!(share(rollup), Some(220 << 10));
         assert_eq!(share("Rss:  9000 kB\nPss:  5320 kB\n"), None);

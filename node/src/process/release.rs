@@ -28,7 +28,7 @@ use self::{
 pub(crate) use self::{link::LinkTargets, sources::LastCheck};
 use crate::{
     fatal_requests::hasher,
-    process::{Program, containers::short_id},
+    process::{Program, containers::short_id, start_error},
 };
 
 /// Gives a release a name, by which other nodes know it.
@@ -91,10 +91,7 @@ fn dirs(program: &Program) -> (PathBuf, PathBuf) {
 
 /// The file that a command stands for.
 fn executable(program: &Program, dir: &Path) -> PathBuf {
-    let folders = program.env.get(OsStr::new("PATH")).cloned().or_else(|| std::env::var_os("PATH"));
-    let folders = folders.filter(|_| !bytes(&program.path).contains(&b'/'));
-    let mut paths = folders.iter().flat_map(std::env::split_paths).map(|it| dir.join(it).join(&program.path));
-    paths.find(|path| path.is_file()).unwrap_or_else(|| dir.join(&program.path))
+    start_error::file_from(program, dir).unwrap_or_else(|| dir.join(&program.path))
 }
 
 impl Release {

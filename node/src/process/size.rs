@@ -1,7 +1,5 @@
 //! The memory of a program with all its descendants, also those that have left its process group.
 
-use std::fs;
-
 use procfs::process::Process;
 
 use super::{memory::share, stats::with_descendants};
@@ -22,11 +20,11 @@ impl Size {
         let mut size = Self::default();
         let mut freed = 0;
         for pid in with_descendants(leader).into_iter().map(|it| it.pid) {
-            let Ok(status) = Process::new(pid).and_then(|it| it.status()) else { continue };
-            let rollup = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).unwrap_or_default();
+            let Ok(process) = Process::new(pid) else { continue };
+            let Ok(status) = process.status() else { continue };
             let whole = (status.rssanon.unwrap_or_default() + status.rssshmem.unwrap_or_default()) << 10;
 
-            size.now += share(&rollup).unwrap_or(whole);
+            size.now += process.smaps_rollup().ok().as_ref().and_then(share).unwrap_or(whole);
             size.pids.push(pid);
             freed = freed
                 .max(status.vmhwm.unwrap_or_default().saturating_sub(status.vmrss.unwrap_or_default()) << 10);

@@ -234,13 +234,17 @@ fn is_other_architecture(program: &Program) -> bool {
 
 /// The file that is executed. Looks it up as execvp(3) does, from the working directory of the program.
 pub(super) fn file(program: &Program) -> Option<PathBuf> {
-    let here = |path: PathBuf| program.dir.as_ref().map_or(path.clone(), |dir| dir.join(path));
+    file_from(program, program.dir.as_deref().unwrap_or(Path::new("")))
+}
+
+/// The same from this directory. If no file in `PATH` may be executed, it is one that may not.
+pub(super) fn file_from(program: &Program, dir: &Path) -> Option<PathBuf> {
     if program.path.as_os_str().as_bytes().contains(&b'/') {
-        return Some(here(program.path.clone())).filter(|file| file.symlink_metadata().is_ok());
+        return Some(dir.join(&program.path)).filter(|file| file.symlink_metadata().is_ok());
     }
     let path = program.env.get(OsStr::new("PATH")).cloned().or_else(|| env::var_os("PATH"))?;
     let found: Vec<_> = env::split_paths(&path)
-        .map(|folder| here(folder.join(&program.path)))
+        .map(|folder| dir.join(folder).join(&program.path))
         .filter(|file| file.is_file())
         .collect();
     found.iter().find(|file| may_execute(file)).or(found.first()).cloned()

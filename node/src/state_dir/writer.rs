@@ -3,9 +3,9 @@
 
 use std::{
     collections::BTreeMap,
-    fs::{self, DirBuilder, File},
-    io::{self, Write as _},
-    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
+    fs::{self, DirBuilder},
+    io,
+    os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
     sync::{Arc, Condvar},
     thread,
@@ -14,6 +14,7 @@ use std::{
 
 use tokio::time::Instant;
 use wardkeep_proto::sync::Mutex;
+use wardkeep_server::whole_file;
 
 /// How long the caller waits for a change. After that, it is finished in the background.
 const WRITE_WAIT: Duration = Duration::from_millis(500);
@@ -131,14 +132,7 @@ fn change_on_disk(path: &Path, content: Option<&[u8]>) -> io::Result<()> {
         return Ok(());
     };
     DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap_or(path))?;
-    let new = path.with_extension("new");
-    let _ = fs::remove_file(&new);
-    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&new)?;
-    file.write_all(bytes)?;
-    file.sync_data()?;
-    fs::rename(new, path)?;
-    // Otherwise a loss of power could bring the old file back.
-    File::open(path.parent().unwrap_or(path))?.sync_all()
+    whole_file::replace(path, bytes, whole_file::PRIVATE)
 }
 
 #[cfg(test)]

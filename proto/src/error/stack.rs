@@ -120,9 +120,11 @@ fn find_module() -> Option<Module> {
     };
 
     const PAGE: u64 = 4_096;
-    let maps = std::fs::read_to_string("/proc/self/maps").ok()?;
+    let maps = procfs::process::Process::myself().ok()?.maps().ok()?;
     let here = find_module as *const () as u64;
-    let (code, mapped_from) = maps.lines().filter_map(mapping).find(|(memory, _)| memory.contains(&here))?;
+    let map = maps.into_iter().find(|map| (map.address.0..map.address.1).contains(&here))?;
+    let code = map.address.0..map.address.1;
+    let mapped_from = map.offset;
     // Opened through the link and not by name, because the file may have been replaced since.
     let file = &object::ReadCache::new(std::fs::File::open("/proc/self/exe").ok()?);
     let header = Header::<NativeEndian>::parse(file).ok()?;
@@ -151,15 +153,6 @@ fn find_module() -> Option<Module> {
 pub(crate) fn code_id(code: &[u8]) -> String {
     use sha2::Digest as _;
     format!("t1-{}", hash::hex(&sha2::Sha256::digest(code)[..20]))
-}
-
-/// Reads a line of `/proc/self/maps`: a range of memory, and the offset in the file that it begins with.
-#[cfg(target_os = "linux")]
-fn mapping(line: &str) -> Option<(Range<u64>, u64)> {
-    let mut fields = line.split_ascii_whitespace();
-    let (begin, end) = fields.next()?.split_once('-')?;
-    let number = |text| u64::from_str_radix(text, 16).ok();
-    Some((number(begin)?..number(end)?, number(fields.nth(1)?)?))
 }
 
 #[cfg(all(test, target_os = "linux"))]

@@ -85,7 +85,7 @@ impl Run {
                 .iter()
                 .chain(fault.iter().flatten())
             {
-                text.extend_from_slice(itoa::Buffer::new().format(*number).as_bytes());
+                text.extend_from_slice(number.format_into(&mut core::fmt::NumBuffer::new()).as_bytes());
                 text.push(b' ');
             }
             text.pop();

@@ -148,7 +148,7 @@ fn write_time(line: &mut Vec<u8>, at: NaiveDateTime) {
     line.push(b'/');
     line.extend_from_slice(MONTHS[at.month0() as usize].as_bytes());
     line.push(b'/');
-    write_number(line, at.year());
+    write_number(line, at.year().unsigned_abs().into());
     for part in [at.hour(), at.minute(), at.second()] {
         line.push(b':');
         write_padded::<2>(line, part);

@@ -3,17 +3,16 @@
 
 use std::{fs, io, os::unix::process::ExitStatusExt as _, process::ExitStatus, time::Duration};
 
+use procfs::{
+    ProcError,
+    process::{Process, Stat},
+};
 use tokio::time::sleep;
 
 use super::files;
 
 /// For kernels without pidfd_open(2).
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Fields of proc_pid_stat(5), counted from the one after the name.
-const STATE: usize = 0;
-const THREADS: usize = 17;
-const EXIT_CODE: usize = 49;
 
 /// Returns when the process has ended, and does not reap it. Fails then if its status is not known.
 pub async fn status_of(pid: i32) -> io::Result<ExitStatus> {
@@ -22,25 +21,17 @@ pub async fn status_of(pid: i32) -> io::Result<ExitStatus> {
     }
     let unknown = || io::Error::other("an unknown status, because it was started before an upgrade");
     loop {
-        match fs::read(format!("/proc/{pid}/stat")) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(unknown()),
-            Err(_) => {}
-            Ok(stat) => match status_in(&String::from_utf8_lossy(&stat)) {
+        match Process::new(pid).and_then(|process| process.stat()) {
+            Err(ProcError::NotFound(_)) => return Err(unknown()),
+            // Its first thread is a zombie while others still run.
+            Ok(Stat { state: 'Z', num_threads: 1, exit_code: Some(status), .. }) => {
                 // Whoever may not trace a process is shown 0, and may not read this link either.
-                Some(0) if fs::read_link(format!("/proc/{pid}/ns/user")).is_err() => return Err(unknown()),
-                Some(status) => return Ok(ExitStatus::from_raw(status)),
-                None => {}
-            },
+                let is_hidden = status == 0 && fs::read_link(format!("/proc/{pid}/ns/user")).is_err();
+                return if is_hidden { Err(unknown()) } else { Ok(ExitStatus::from_raw(status)) };
+            }
+            _ => sleep(POLL_INTERVAL).await,
         }
-        sleep(POLL_INTERVAL).await;
     }
-}
-
-/// `None` while any of its threads runs.
-fn status_in(stat: &str) -> Option<i32> {
-    let fields = Vec::from_iter(stat.rsplit_once(')')?.1.split_whitespace());
-    let has_ended = *fields.get(STATE)? == "Z" && *fields.get(THREADS)? == "1";
-    if has_ended { fields.get(EXIT_CODE)?.parse().ok() } else { None }
 }
 
 #[cfg(test)]

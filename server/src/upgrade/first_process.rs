@@ -1,6 +1,7 @@
 //! What ties a successor to the process that was started first. That is the one that systemd, Docker or a shell watches.
 
 use std::{
+    ffi::OsStr,
     fs::File,
     io,
     os::{
@@ -122,14 +123,9 @@ pub fn installed_program() -> io::Result<PathBuf> {
         return Ok(known.clone());
     }
     let real = std::env::current_exe()?;
-    let first = PathBuf::from(std::env::args_os().next().unwrap_or_default());
-    let folders = match std::env::var_os("PATH") {
-        Some(path) if first.components().count() == 1 => std::env::split_paths(&path).collect(),
-        _ => vec![PathBuf::new()],
-    };
-    // The first argument is only a convention, so it must lead to the real file.
-    let mut paths = folders.into_iter().filter_map(|folder| std::path::absolute(folder.join(&first)).ok());
-    Ok(paths.find(|path| path.canonicalize().is_ok_and(|it| it == real)).unwrap_or(real))
+    // What the kernel was told to execute. That may also be a loader or an emulator.
+    let executed = std::path::absolute(OsStr::from_bytes(rustix::param::linux_execfn().to_bytes()))?;
+    Ok(if executed.canonicalize().is_ok_and(|it| it == real) { executed } else { real })
 }
 
 fn whole_file(kind: libc::c_int) -> libc::flock {

@@ -116,7 +116,7 @@ pub(crate) async fn request(session: &Session, given: &str) -> Result<String, Fa
     if given == NO_REQUEST && Path::new("/dev/stdin").metadata().is_ok_and(is_piped) {
         session.out.progress("(the request is {}; to read it from standard input, add `-` after the method)");
     }
-    Ok(given.trim_start_matches('\u{feff}').to_owned())
+    Ok(encoding_rs::UTF_8.decode_with_bom_removal(given.as_bytes()).0.into_owned())
 }
 
 /// How long a command may take to end after SIGTERM.

@@ -7,6 +7,7 @@ use wardkeep_console::operator::{
     exit::{Exit, Failure},
     out::Out,
 };
+use wardkeep_server::whole_file;
 
 use crate::cli::args::Cli;
 
@@ -26,13 +27,7 @@ pub(crate) fn man_pages(dir: &Path) -> Result<Exit, Failure> {
 /// Runs `copy-to`. The copy replaces an earlier one at once, even if that is running.
 pub(crate) fn copy_to(dir: &Path) -> Result<Exit, Failure> {
     write_into(dir, || {
-        let partial = dir.join(format!(".wardkeep-{}", std::process::id()));
-        let copied = fs::copy(std::env::current_exe()?, &partial)
-            .and_then(|_| fs::rename(&partial, dir.join("wardkeep")));
-        if copied.is_err() {
-            let _ = fs::remove_file(&partial);
-        }
-        copied
+        whole_file::replace(&dir.join("wardkeep"), &fs::read(std::env::current_exe()?)?, 0o755)
     })
 }
 

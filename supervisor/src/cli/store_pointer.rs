@@ -2,14 +2,14 @@
 //! does not use an `authority.json` that a move to PostgreSQL has left behind.
 
 use std::{
-    fs::{self, File},
-    io::{self, Write as _},
-    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _},
+    fs, io,
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf, absolute},
 };
 
 use nix::unistd::geteuid;
 use serde::{Deserialize, Serialize};
+use wardkeep_server::whole_file;
 
 use crate::cli::args::StoreArgs;
 
@@ -29,11 +29,7 @@ pub(crate) fn write(tls_dir: &Path, args: &StoreArgs) -> io::Result<()> {
         store_password_file: args.store_password_file.as_deref().map(absolute).transpose()?,
         store_secret_file: args.store_secret_file.as_deref().map(absolute).transpose()?,
     };
-    let new = tls_dir.join(format!("{FILE}.{}.new", std::process::id()));
-    let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-    file.write_all(&serde_json::to_vec_pretty(&pointer)?)?;
-    file.sync_data()?;
-    fs::rename(new, tls_dir.join(FILE))
+    whole_file::replace(&tls_dir.join(FILE), &serde_json::to_vec_pretty(&pointer)?, whole_file::PRIVATE)
 }
 
 pub(crate) fn remove(tls_dir: &Path) {

@@ -59,7 +59,6 @@ impl Secret {
     /// Fails if it cannot be read, or is shorter.
     pub fn read(file: &Path) -> Result<Self, TlsError> {
         let text = files::read(file)?;
-        let text = text.trim_start_matches('\u{feff}');
         if text.trim().len() < SHORTEST_SECRET {
             let why =
                 format!("a secret needs {SHORTEST_SECRET} characters; make one with `openssl rand -hex 32`");
@@ -70,7 +69,7 @@ impl Secret {
             let key = key.expand(&[], &CHACHA20_POLY1305).map_err(|why| TlsError::file(file, why))?;
             Ok::<_, TlsError>(LessSafeKey::new(key.into()))
         };
-        Ok(Self { key: key(text)?, with_mark: key(&format!("\u{feff}{text}"))? })
+        Ok(Self { key: key(&text)?, with_mark: key(&format!("\u{feff}{text}"))? })
     }
 
     /// Encrypts an authority.

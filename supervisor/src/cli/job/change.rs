@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::json;
 use tokio::time::Instant;
-use tonic::{Code, Response, Status};
+use tonic::Response;
 use wardkeep_console::operator::{
     exit::{Exit, Failure},
     session::{Session, actor},
