@@ -1,34 +1,14 @@
 # shellcheck shell=bash
 # `.ci/run full`: runs all steps in lanes, goes on after a failure, and resumes. .ci/run reads this file.
 
-# Each lane can run alone, also on a machine of its own. Split one that takes more than 45 minutes there, with its builds.
+# Each lane can run alone, also on a machine of its own.
 readonly LANES=(
   "quick: ${QUICK[*]:1} ${BESIDE[*]}"
-  "long: long"
-  "long_rest: long_rest"
-  "long_units: long_units"
-  "properties: explore"
-  "clusters: faults polyglot deploys trees up etcd"
-  "sites: http requests applications"
-  "days: more_days"
-  "histories: histories"
-  "machines: machines"
-  "application: application"
-  "workers: labels_workers"
-  "full_machine: full_machine"
-  "everyday: everyday"
-  "compilers: docs package macos lean bench"
-  "upgrade: upgrade"
-  "in_place: in_place"
-  "installs: tutorial deb"
-  "profiles: counts builds"
-  "containers: containers compose"
-  "replicas: labels"
-  "replicas_v1: labels_v1"
-  "one_replica: labels_single"
-  "packages: dist"
-  "packages_arm64: dist_arm64"
-  "kubernetes: kubernetes"
+  "long: long explore more_days histories"
+  "programs: faults polyglot deploys trees up etcd http requests applications everyday full_machine"
+  "fleets: machines application upgrade in_place"
+  "containers: containers compose labels labels_v1 labels_single labels_workers kubernetes"
+  "packages: docs package macos lean bench counts builds tutorial deb dist dist_arm64"
 )
 # For each step: STEP.log, and STEP with its commit, its result and its seconds.
 readonly RESULTS=$WORK/results
