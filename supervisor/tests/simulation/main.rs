@@ -53,7 +53,7 @@ fn the_same_seed_leads_to_the_same_world() {
 
 /// Checks the simulation itself: it must find known bugs.
 #[test]
-#[ignore = "slow; `.ci/run long_rest` runs it"]
+#[ignore = "slow; `.ci/run long` runs it"]
 fn known_bugs_in_nodes_are_found_within_100_seeds() {
     for flaw in [Flaw::ForgetsEpochs, Flaw::HurriesStops] {
         let found = first_broken(1..=100, flaw);

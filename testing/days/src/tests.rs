@@ -187,7 +187,7 @@ fn requests_with_a_heavy_tail_get_few_hedges() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run long_units` runs it"]
+#[ignore = "slow; `.ci/run long` runs it"]
 fn generated_days_are_no_worse_than_behind_the_control() {
     // On these, long requests or a burst can make a healthy copy look slow.
     for (seed, way) in
