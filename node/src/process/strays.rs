@@ -5,8 +5,11 @@
 
 use std::{
     ops::Range,
-    sync::Arc,
-    time::{Duration, Instant},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::SeqCst},
+    },
+    time::Duration,
 };
 
 use nix::{
@@ -66,23 +69,20 @@ impl Marked {
 /// Programs that end together share one scan of all processes.
 #[derive(Debug, Default)]
 pub(super) struct Scanner {
-    latest: Mutex<Option<(Instant, Arc<[Marked]>)>>,
+    begun: AtomicU64,
+    /// The number of the latest scan, and what it has found.
+    latest: Mutex<(u64, Arc<[Marked]>)>,
 }
 
 impl Scanner {
     async fn scan(&self) -> Arc<[Marked]> {
-        let asked_at = Instant::now();
+        let begun_before = self.begun.load(SeqCst);
         let mut latest = self.latest.lock().await;
-        if let Some((begun_at, found)) = &*latest
-            && *begun_at >= asked_at
-        {
-            return found.clone();
+        if latest.0 <= begun_before {
+            let number = self.begun.fetch_add(1, SeqCst) + 1;
+            *latest = (number, spawn_blocking(|| all_marked().collect()).await.unwrap_or_default());
         }
-
-        let begun_at = Instant::now();
-        let found: Arc<[Marked]> = spawn_blocking(|| all_marked().collect()).await.unwrap_or_default();
-        *latest = Some((begun_at, found.clone()));
-        found
+        latest.1.clone()
     }
 
     /// The processes with this mark that run outside of `group`.
