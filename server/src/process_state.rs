@@ -3,7 +3,12 @@
 #![allow(unsafe_code)]
 
 use std::{
-    os::{fd::RawFd, unix::process::CommandExt as _},
+    ffi::{CStr, OsStr},
+    os::{
+        fd::RawFd,
+        unix::{ffi::OsStrExt as _, process::CommandExt as _},
+    },
+    path::PathBuf,
     process::Command,
     sync::OnceLock,
 };
@@ -23,6 +28,13 @@ static FILE_LIMIT: OnceLock<(u64, u64)> = OnceLock::new();
 
 /// Linux allows no more by default, even if the hard limit says "unlimited".
 const MOST_FILES: u64 = 1 << 20;
+
+/// The path that the kernel was told to execute: after a shell's search of `PATH`, and with its symbolic links.
+pub(crate) fn executed_path() -> PathBuf {
+    // SAFETY: Linux always passes this entry. It points to a C string that lasts as long as the process.
+    let path = unsafe { CStr::from_ptr(libc::getauxval(libc::AT_EXECFN) as *const libc::c_char) };
+    OsStr::from_bytes(path.to_bytes()).into()
+}
 
 /// Lets this process open as many files as its hard limit allows. The usual soft limit, 1,024, is there for programs that
 /// use select(2), so those that it starts keep it.

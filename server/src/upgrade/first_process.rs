@@ -1,7 +1,6 @@
 //! What ties a successor to the process that was started first. That is the one that systemd, Docker or a shell watches.
 
 use std::{
-    ffi::OsStr,
     fs::File,
     io,
     os::{
@@ -123,8 +122,8 @@ pub fn installed_program() -> io::Result<PathBuf> {
         return Ok(known.clone());
     }
     let real = std::env::current_exe()?;
-    // What the kernel was told to execute. That may also be a loader or an emulator.
-    let executed = std::path::absolute(OsStr::from_bytes(rustix::param::linux_execfn().to_bytes()))?;
+    // It may also be that of a loader or an emulator.
+    let executed = std::path::absolute(crate::process_state::executed_path())?;
     Ok(if executed.canonicalize().is_ok_and(|it| it == real) { executed } else { real })
 }
 
