@@ -35,7 +35,10 @@ impl Symbols {
     /// # Errors
     /// Fails with one line of text if the file cannot be read or is no executable.
     pub fn of_file(path: &Path) -> Result<Self, String> {
-        let build_id = file_build_id(path)?;
+        Self::load(path, file_build_id(path)?)
+    }
+
+    fn load(path: &Path, build_id: String) -> Result<Self, String> {
         let loader = Loader::new(path).map_err(|e| format!("{} cannot be read: {e}", path.display()))?;
         Ok(Self { build_id, loader, names: HashMap::new() })
     }
@@ -50,7 +53,8 @@ impl Symbols {
             .split_at_checked(2)
             .map(|(folder, file)| PathBuf::from(format!("/usr/lib/debug/.build-id/{folder}/{file}.debug")));
         let separate = separate.filter(|file| file.exists());
-        Self::of_file(separate.as_deref().unwrap_or(Path::new("/proc/self/exe")))
+        // To look for the ID in the file would copy all names of its symbols into memory.
+        Self::load(separate.as_deref().unwrap_or(Path::new("/proc/self/exe")), stack::build_id().to_owned())
     }
 
     /// Identifies the build of the file. See [`super::build_id`].
@@ -210,6 +214,7 @@ mod tests {
         let error = Bug::because("x");
         let hop = error.as_proto().hops.last().unwrap();
         let mut symbols = Symbols::of_this_process().unwrap();
+        assert_eq!(file_build_id(Path::new("/proc/self/exe")).unwrap(), build_id());
         assert_eq!((symbols.build_id(), hop.build_id.as_str()), (build_id(), build_id()));
         let names: Vec<_> = hop.frames.iter().filter_map(|frame| symbols.name(*frame)).collect();
         let ours = names.iter().find(|name| name.contains("the_frames_of_an_error_can_be_resolved"));
