@@ -277,7 +277,8 @@ impl Book {
             if self.index_of_running(Subject::of(deploy)).is_some() {
                 continue;
             }
-            let watch = self.watches.entry(deploy.id.clone()).or_insert_with(|| Watch::begin(deploy, fleet));
+            let watch =
+                self.watches.entry(deploy.id.clone()).or_insert_with(|| Watch::begin(deploy, fleet, now));
             if let Some(check) = watch.suspicion(deploy, fleet, now) {
                 self.effects.push(Effect::Undo(undo_request(deploy, check).into()));
             }

@@ -25,6 +25,9 @@ use super::kept_release::kept;
 /// One restart may be an accident.
 const RESTARTS: u32 = 2;
 
+/// A watch begins with the next snapshot of the fleet, which takes less than this even on a busy machine.
+const BEGINS_WITHIN: Duration = Duration::from_secs(5);
+
 /// The least time between two checks. Each gives some calls to the earlier release.
 const CHECK_INTERVAL: Duration = Duration::from_mins(1);
 
@@ -56,6 +59,8 @@ impl Totals {
 pub(super) struct Watch {
     /// By node and method. What was counted until then is not the release's alone.
     at_start: BTreeMap<(String, String), Totals>,
+    /// Any method may have worked before the watch began, as when a new supervisor has taken it over.
+    has_begun_late: bool,
     checked_at: Option<DateTime<Utc>>,
 }
 
@@ -85,12 +90,13 @@ pub(crate) fn failing_methods(service: &str, fleet: &Fleet) -> Vec<String> {
 }
 
 impl Watch {
-    pub(super) fn begin(deploy: &Deploy, fleet: &Fleet) -> Self {
+    pub(super) fn begin(deploy: &Deploy, fleet: &Fleet, now: DateTime<Utc>) -> Self {
         let mut at_start = BTreeMap::new();
         for ward in wards(&deploy.targets, deploy.to_release, fleet) {
             at_start.extend(methods(ward).map(|it| ((ward.node.clone(), it.name.clone()), Totals::of(it))));
         }
-        Self { at_start, checked_at: None }
+        let has_begun_late = date(deploy.stage_since).is_some_and(|passed| now > passed + BEGINS_WITHIN);
+        Self { at_start, has_begun_late, checked_at: None }
     }
 
     /// The undo to try now, if the release fails.
@@ -126,7 +132,8 @@ impl Watch {
                 }
                 // It has worked with this release, so the cause is likely elsewhere. If that is in an only process, a new
                 // one of any release would do better.
-                if answers > 0 && has_one_process(deploy, fleet) && !is_asked_for(deploy) {
+                let may_have_worked = answers > 0 || self.has_begun_late;
+                if may_have_worked && has_one_process(deploy, fleet) && !is_asked_for(deploy) {
                     return Vec::new();
                 }
                 failing.insert(method.name.clone());
@@ -165,12 +172,15 @@ mod tests {
 
     use super::*;
 
-    /// Whether a release is suspected when a method fails three times, after so many answers.
-    fn is_suspected(copies: u32, answers: u64) -> bool {
+    /// Whether a release is suspected when a method fails three times, after so many answers. Its watch begins `late` seconds after its deploy.
+    fn is_suspected(copies: u32, answers: u64, late: u64) -> bool {
+        let passed = Utc::now();
+        let now = passed + Duration::from_secs(late);
         let deploy = Deploy {
             request: Some(DeployRequest { ward: "web".into(), ..Default::default() }),
             targets: vec![DeployTarget { node: "n".into(), ward: "web".into(), ..Default::default() }],
             to_release: 2,
+            stage_since: Some(wardkeep_proto::timestamp(passed)),
             ..Default::default()
         };
         let fleet = |answers: u64, failures: u32| {
@@ -193,13 +203,14 @@ mod tests {
             };
             Fleet { wards: vec![ward], ..Default::default() }
         };
-        Watch::begin(&deploy, &fleet(0, 0)).suspicion(&deploy, &fleet(answers, 3), Utc::now()).is_some()
+        Watch::begin(&deploy, &fleet(0, 0), now).suspicion(&deploy, &fleet(answers, 3), now).is_some()
     }
 
     #[test]
     fn an_only_process_that_breaks_after_good_work_says_nothing_about_its_release() {
-        assert!(!is_suspected(1, 10));
-        assert!(is_suspected(1, 0));
-        assert!(is_suspected(2, 10));
+        assert!(!is_suspected(1, 10, 0));
+        assert!(!is_suspected(1, 0, 60));
+        assert!(is_suspected(1, 0, 0));
+        assert!(is_suspected(2, 10, 60));
     }
 }
