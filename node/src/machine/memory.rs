@@ -4,8 +4,6 @@
 
 use std::{fmt, fs, path::Path};
 
-use procfs::{Current as _, Meminfo};
-
 use super::cgroup::{self, field, number};
 
 /// The machine, or the cgroup that has less free. In bytes.
@@ -18,9 +16,10 @@ pub(crate) struct Memory {
 
 impl Memory {
     pub(super) fn read() -> Option<Self> {
-        let info = Meminfo::current().ok()?;
-        let total = info.mem_total;
-        let machine = Self { free: info.mem_available?, total, is_of_cgroup: false };
+        // procfs refuses the file if it lacks any of some twenty fields, as the imitations of sandboxes may.
+        let info = fs::read_to_string("/proc/meminfo").ok()?;
+        let total = field(&info, "MemTotal:")? << 10;
+        let machine = Self { free: field(&info, "MemAvailable:")? << 10, total, is_of_cgroup: false };
 
         let groups = cgroup::folders("memory");
         let limited = groups.iter().filter_map(|folder| Self::of_cgroup(folder, total));
