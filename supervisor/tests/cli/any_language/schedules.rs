@@ -36,9 +36,10 @@ async fn a_schedule_that_cannot_run_or_fails_is_named_until_it_is_mended() {
         lab.shows("job schedules -o json", r#""failure":null"#).await;
         assert!(lab.ok("job schedules").await.contains(" IST"));
         let done = lab.ok("job ls --state done -n 1 -o name").await;
-        let job: Value =
-            serde_json::from_str(&lab.ok(&format!("job s {} -o json", done.lines().next().unwrap())).await)
-                .unwrap();
+        let job: Value = serde_json::from_str(
+            &lab.ok(&format!("job show {} -o json", done.lines().next().unwrap())).await,
+        )
+        .unwrap();
         let header = job["job"]["reply"]["text"].as_str().unwrap().rsplit(' ').next().unwrap();
         assert_eq!(seconds(&header.into()), seconds(&job["job"]["scheduled_at"]));
     })
