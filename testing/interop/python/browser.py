@@ -29,8 +29,11 @@ home = pathlib.Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
 
 
 def free_address():
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return "%s:%d" % listener.getsockname()
+    """The socket stays bound, so the system gives its port to nobody else. A server can still listen there."""
+    reservation = cleanup.enter_context(socket.socket())
+    reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    reservation.bind(("127.0.0.1", 0))
+    return "%s:%d" % reservation.getsockname()
 
 
 GRPC, HTTP = free_address(), free_address()
