@@ -166,8 +166,8 @@ async fn a_restart_in_place_leaves_no_zombie_and_has_a_guard_again() {
         let dir = tempfile::tempdir().unwrap();
         let mut supervisor = FakeSupervisor::start().await;
         let mut node = node_with(PROCESS_TREE, dir.path(), &[("SUPERVISOR", &supervisor.uri)]);
-        let (mut session, _) = supervisor.session().await;
         let before = pids(dir.path()).await;
+        let (mut session, _) = supervisor.new_session().await;
         session.welcome(1, Duration::from_secs(5)).await;
         let drain_timeout = Some(duration(Duration::from_millis(500)));
         session

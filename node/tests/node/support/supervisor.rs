@@ -74,6 +74,12 @@ impl FakeSupervisor {
         }
     }
 
+    /// Like [`session`](Self::session), but not one that the node has opened earlier. It may have given that up.
+    pub async fn new_session(&mut self) -> (Session, v1::Hello) {
+        while self.sessions.try_recv().is_ok() {}
+        self.session().await
+    }
+
     /// Accepts the next session, and waits until the node follows this supervisor.
     pub async fn attended(&mut self, node: &LocalNode, epoch: u64, mandate_grace: Duration) -> Session {
         let (session, _) = self.session().await;
