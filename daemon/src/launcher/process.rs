@@ -244,7 +244,7 @@ mod tests {
     async fn a_pid_file_is_written_as_soon_as_there_is_room() {
         let dir = tempfile::tempdir().unwrap();
         // This directory makes the write fail, like a full disk.
-        let obstacle = dir.path().join("n.pid.new");
+        let obstacle = dir.path().join("n.pid");
         std::fs::create_dir(&obstacle).unwrap();
         let mut children = Children::new(Some(dir.path().to_owned()), String::new());
         let launch = Launch {

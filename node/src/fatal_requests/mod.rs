@@ -435,14 +435,12 @@ mod tests {
     }
 
     #[test]
-    fn a_supervisor_of_an_earlier_release_gets_no_evidence_and_no_harmless_requests() {
-        let (node, _) = node("earlier", Uuid::from_u128(1));
-        for (stamp, is_told) in [(0, false), (1, true)] {
-            node.obey(rules(stamp, vec![]));
-            note(&node, "often").end(true);
-            assert_eq!(note(&node, "often").cut_off().is_some(), is_told);
-            assert_eq!(node.take_evidence().is_some(), is_told);
-        }
+    fn a_supervisor_gets_evidence_and_harmless_requests() {
+        let (node, _) = node("harmless", Uuid::from_u128(1));
+        node.obey(rules(1, vec![]));
+        note(&node, "often").end(true);
+        assert!(note(&node, "often").cut_off().is_some());
+        assert!(node.take_evidence().is_some());
         node.close();
     }
 

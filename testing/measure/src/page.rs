@@ -31,9 +31,6 @@ const HOW_TO_READ: &str = "
 * `cargo measure` generates the rest from `bench/results/*.json`, so edits here are lost.
 ";
 
-/// Titles that have changed, each with its old anchor, so that links to it keep working.
-const OLD_ANCHORS: &[(&str, &str)] = &[("Web UI", "the-page")];
-
 /// Writes the pages again from these results.
 ///
 /// # Errors
@@ -60,18 +57,13 @@ fn render(reports: &[Report]) -> io::Result<Vec<(String, String)>> {
     Ok(pages)
 }
 
-/// Lists the other pages. Each row has the anchors of its tables, because people have linked to those on this page.
+/// Lists the other pages.
 fn subjects(page: &mut String, reports: &[Report]) -> std::fmt::Result {
     writeln!(page, "\n## All measurements\n\n| subject | goals met | measured |\n|---|--:|---|")?;
-    for Report { title, group, tables, goals, machine, .. } in reports {
-        let old = OLD_ANCHORS.iter().filter(|(of, _)| of == title).map(|(_, anchor)| *anchor);
-        write!(page, "| [{title}](benchmarks/{group}.md)")?;
-        for heading in old.chain([title.as_str()]).chain(tables.iter().map(|it| it.name.as_str())) {
-            write!(page, "<a id=\"{}\"></a>", summary::anchor(heading))?;
-        }
+    for Report { title, group, goals, machine, .. } in reports {
         let met = goals.iter().filter(|goal| goal.met).count();
         let met = if goals.is_empty() { "—".to_owned() } else { format!("{met} of {}", goals.len()) };
-        writeln!(page, " | {met} | {} |", machine.date)?;
+        writeln!(page, "| [{title}](benchmarks/{group}.md) | {met} | {} |", machine.date)?;
     }
     Ok(())
 }
