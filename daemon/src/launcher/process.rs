@@ -271,6 +271,7 @@ mod tests {
         }
         assert_eq!(pidfile::survivor(dir.path(), "n"), Some(process.clone()));
         // A process that ends before its PID file could be written gets none.
+        std::fs::remove_file(&obstacle).unwrap();
         std::fs::create_dir(&obstacle).unwrap();
         assert!(children.clear("n").await);
         children.start(&launch);
