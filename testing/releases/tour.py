@@ -36,6 +36,13 @@ after = "100ms"
 pause = "100ms"
 """
 
+# Gives its node a shortage. Otherwise only a busy machine would show the fields of one.
+SHORT_OF_FILES = """
+[[ward]]
+name = "cramped"
+command = ["sh", "-c", "ulimit -n 6; exec sleep 3600"]
+"""
+
 CALLERS = ("caller-1", "caller-2")
 
 LISTS = ["node ls", "ward ls", "group ls", "error ls", "events", "ward logs n1/steady", "config apply --dry-run"]
@@ -103,8 +110,8 @@ class Tour:
         lab.write("supervisor.toml", SUPERVISOR * self.has_jobs + deploys.SCHEDULE * self.has_deploys)
         lab.supervise("--config supervisor.toml --data-dir data", self.http)
         self.step("status", "when all is well")
-        lab.write("n1.toml", fleet.node_file(lab))
-        lab.write("n2.toml", '[[ward]]\nname = "steady"\ncommand = ["sleep", "3600"]')
+        lab.write("n1.toml", fleet.node_file(lab) + SHORT_OF_FILES)
+        lab.write("n2.toml", SHORT_OF_FILES + '[[ward]]\nname = "steady"\ncommand = ["sleep", "3600"]')
         self.names["n1"] = lab.serve("n1", "serve node --name n1 --config n1.toml")
         lab.serve("n2", "serve node --name n2 --config n2.toml")
         fleet.make_history(lab)
@@ -122,6 +129,7 @@ class Tour:
             self.names["request"] = wait_for("a recorded request", self.newest_request)
         if lab.has("web"):
             self.note(wait_for("a notification", lambda: re.search(".*ward_gave_up.*\n", lab.read("notified")))[0])
+        wait_for("shortages", lambda: all(it["shortages"] for it in lab.json("node ls")["nodes"]))
         # Nodes report figures a while after the event. Early releases have no `cpu_cores`.
         wait_for(
             "a second measurement",
