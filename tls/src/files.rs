@@ -59,7 +59,14 @@ pub(crate) fn stamp(path: &Path) -> Stamp {
 
 pub(crate) fn read(path: &Path) -> Result<String, TlsError> {
     let bytes = fs::read(path).map_err(|why| TlsError::file(path, why))?;
-    Ok(UTF_8.decode(&bytes).0.into_owned())
+    let (text, _, is_damaged) = UTF_8.decode(&bytes);
+    if is_damaged {
+        return Err(TlsError::file(
+            path,
+            "it is not text; use PEM for certificates and keys, and hex for a secret",
+        ));
+    }
+    Ok(text.into_owned())
 }
 
 /// Set it to `1` to use a key that other users can read.

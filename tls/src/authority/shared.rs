@@ -112,6 +112,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_secret_that_is_not_text_is_refused() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, [0x80; 2 * SHORTEST_SECRET]).unwrap();
+        let refusal = Secret::read(file.path()).err().unwrap().to_string();
+        assert!(refusal.contains("it is not text"), "{refusal}");
+    }
+
+    #[test]
     fn a_byte_order_mark_is_no_part_of_a_secret_but_what_was_sealed_with_one_still_opens() {
         let read = |text: String| {
             let file = tempfile::NamedTempFile::new().unwrap();
