@@ -163,7 +163,9 @@ impl Compose {
     async fn remove_unless_needed(&self, old: &Known) -> Result<(), Error> {
         let is_successor = |it: &&Known| it.label(REPLACES) == Some(old.id());
         let successor = self.project.lock().containers.values().find(is_successor).cloned();
-        if let Some(successor) = successor.filter(|_| old.state() == State::Running) {
+        if let Some(successor) = successor
+            && old.state() == State::Running
+        {
             unless_absent(self.patient(old).stop_container(old.id(), None).await)?;
             if self.is_being_removed(&successor).await? {
                 return unless_absent(self.patient(old).start_container(old.id(), None).await);

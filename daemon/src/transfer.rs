@@ -228,8 +228,7 @@ impl Stores {
                     let jobs = self.jobs.as_mut().unwrap_or(&mut self.history).as_mut();
                     let mut held = 0;
                     if holds(&expected) {
-                        held = jobs::sql::hold_unrepeatable(jobs)?;
-                        jobs::sql::skip_unrepeatable_runs(jobs, chrono::Utc::now())?;
+                        held = jobs::sql::guard_restored_jobs(jobs, chrono::Utc::now())?;
                     }
                     // Errors of the last rows must show before the authority is stored.
                     self.each(|database| database.query("SELECT 1", &[]).map(drop))?;

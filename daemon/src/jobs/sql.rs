@@ -9,7 +9,7 @@ use prost::Message as _;
 use rusqlite::types::Type;
 use wardkeep_proto::v1::{self, JobState};
 
-pub(crate) use self::writes::{SqlJobs, hold_unrepeatable, skip_unrepeatable_runs};
+pub(crate) use self::writes::{SqlJobs, guard_restored_jobs};
 use crate::{
     database::{
         Bulk, Row, Values, body, number, params,

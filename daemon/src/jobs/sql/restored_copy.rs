@@ -10,7 +10,7 @@ use std::{
 
 use chrono::{DateTime, Utc};
 
-use super::writes::{hold_unrepeatable, skip_unrepeatable_runs};
+use super::writes::guard_restored_jobs;
 use crate::{
     database::{Database, params},
     error::StoreError,
@@ -43,11 +43,7 @@ pub(super) fn hold_jobs_if_copied(db: &mut dyn Database, path: &Path) -> Result<
     let opened = db.transaction(|db| {
         db.execute("DELETE FROM origin", &[])?;
         db.execute("INSERT INTO origin VALUES (?1, ?2)", params![created, openings])?;
-        if !is_copy {
-            return Ok(0);
-        }
-        skip_unrepeatable_runs(db, Utc::now())?;
-        hold_unrepeatable(db)
+        if is_copy { guard_restored_jobs(db, Utc::now()) } else { Ok(0) }
     });
     let held = match opened {
         Ok(held) => held,

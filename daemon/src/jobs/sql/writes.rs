@@ -226,8 +226,15 @@ fn changed(job: &v1::Job, ready: Option<Millis>, reply: Option<&[u8]>) -> Values
     ]
 }
 
-/// Holds all jobs that wait and must not be repeated. Returns how many. Nothing else may use the database meanwhile.
-pub(crate) fn hold_unrepeatable(db: &mut dyn Database) -> Result<usize, StoreError> {
+/// After a restore, keeps work that must not be repeated from running again. Returns how many jobs it holds.
+/// Nothing else may use the database meanwhile.
+pub(crate) fn guard_restored_jobs(db: &mut dyn Database, now: DateTime<Utc>) -> Result<usize, StoreError> {
+    skip_unrepeatable_runs(db, now)?;
+    hold_unrepeatable(db)
+}
+
+/// Holds all jobs that wait and must not be repeated. Returns how many.
+fn hold_unrepeatable(db: &mut dyn Database) -> Result<usize, StoreError> {
     let sql =
         "SELECT body, number FROM job WHERE number > ?1 AND state IN (?2, ?3) ORDER BY number LIMIT 1000";
     let (mut last, mut held): (Number, _) = (0, 0);
@@ -264,7 +271,7 @@ fn execute(db: &mut dyn Database, writes: Vec<Write>) -> Result<(), StoreError> 
 }
 
 /// Skips the scheduled runs that were due since a backup was made, unless they may be repeated. They may have taken place.
-pub(crate) fn skip_unrepeatable_runs(db: &mut dyn Database, now: DateTime<Utc>) -> Result<(), StoreError> {
+fn skip_unrepeatable_runs(db: &mut dyn Database, now: DateTime<Utc>) -> Result<(), StoreError> {
     for mut queue in db.rows::<v1::JobQueue>("SELECT body FROM queue", &[], body)? {
         for state in &mut queue.schedules {
             let schedule = state.schedule.as_ref().filter(|it| !it.repeatable);
