@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 ROOT = Path(__file__).resolve().parent.parent
 CRATES = [
-    *("proto", "steward", "server", "client", "tls", "node"),
+    *("proto", "steward", "balance", "transport", "server", "client", "tls", "process", "node"),
     *("report", "config", "containers", "console", "proxy", "daemon", "supervisor"),
 ]
 

@@ -7,6 +7,11 @@ use http::{Request, Response, Uri};
 use tokio::{runtime::Handle, sync::watch, time::Instant};
 use tonic::body::Body;
 use tower::{Layer, Service, ServiceExt as _};
+use wardkeep_balance::{
+    Codes, Stats,
+    endpoint::Diversity,
+    policy::{AttemptBudget, HedgingLimits, Methods, ReplicationPolicy, Throttle, service_config},
+};
 use wardkeep_proto::{
     Error,
     attempt::LocalNode,
@@ -17,18 +22,19 @@ use wardkeep_proto::{
     tls::{ClientTls, Connector, Tls, boxed},
     v1,
 };
-
-use crate::{
-    CallObserver, Codes, ConfigError, Member, Replicated, Stats, WellFormedLayer,
-    balance::{Diversity, Members, Wiring},
+use wardkeep_transport::{
     call::{KnownMethods, Settings, Shared, body},
     connection::{
         AnyChannel, BoxError, Connect, ConnectHttp, Dialer, HttpServer, Pool, Tasks, endpoint::Pings,
     },
-    error_reports::ErrorReports,
-    policy::{AttemptBudget, HedgingLimits, Methods, ReplicationPolicy, Throttle, service_config},
-    record_queries::answer_queries,
+    members::{ChannelShared, Members},
     records::FindRecords,
+};
+
+use crate::{
+    CallObserver, ConfigError, Member, Replicated, WellFormedLayer,
+    error_reports::ErrorReports,
+    record_queries::answer_queries,
     roster::{
         Roster,
         directory::Follower,
@@ -403,7 +409,7 @@ impl ReplicatedBuilder {
             Replicated { errors: Some((reports.clone(), reports.clone().recorder())), ..self.assemble() };
         let Shared { members, tasks, .. } = &*replicated.shared;
         let (address, dialer) =
-            (supervisors.first().clone(), members.wiring.dialer.for_supervisors(supervisors));
+            (supervisors.first().clone(), members.channel_shared.dialer.for_supervisors(supervisors));
         let pool = Arc::new(Pool::new(address.clone(), dialer.clone()));
         let for_errors = tower::service_fn(move |request| {
             let pool = pool.clone();
@@ -439,7 +445,7 @@ impl ReplicatedBuilder {
     fn check(&mut self) -> Result<(), ConfigError> {
         let methods = &mut self.methods;
         for descriptors in std::mem::take(&mut self.descriptors) {
-            methods.read(&descriptors)?;
+            methods.read(&descriptors).map_err(ConfigError::Descriptors)?;
         }
         if let Some(json) = self.service_config.take() {
             let config = service_config::parse(&json).map_err(ConfigError::ServiceConfig)?;
@@ -497,13 +503,13 @@ impl ReplicatedBuilder {
         let limits = settings.hedging_limits;
         let stats = Arc::new(Stats::default());
         let mut dialer = Dialer::new(self.dial, settings.connect_timeout, limits.cancels, stats.clone());
-        let tasks = Tasks::new();
+        let tasks = Tasks::default();
         if let Some(renewing) = self.tls.as_ref().map(|tls| tls.keep_renewed(None)) {
             tasks.run(async { match renewing.await {} });
         }
         (dialer.tls, dialer.member_tls) = (self.tls, self.member_tls);
         dialer.connects_each_runtime = self.connects_each_runtime;
-        let wiring = Wiring {
+        let channel_shared = ChannelShared {
             dialer,
             connect_http: self.connect_http,
             local_node: self.local_node,
@@ -514,7 +520,7 @@ impl ReplicatedBuilder {
             created: Instant::now(),
         };
         let _stop = Arc::new(tasks.stop.clone().drop_guard());
-        let members = Arc::new(Members::new(wiring, self.diversity, self.members));
+        let members = Arc::new(Members::new(channel_shared, self.diversity, self.members));
         if !self.starts_in_order {
             // Otherwise all programs that make one call would ask the same member.
             members.turn.store(fastrand::u32(..).into(), std::sync::atomic::Ordering::Relaxed);

@@ -17,8 +17,9 @@ use wardkeep_proto::{
     sync::Mutex,
     v1::{ErrorRecords, Proxy, operator_client::OperatorClient},
 };
+use wardkeep_transport::connection::BoxError;
 
-use crate::{WellFormedChannel, connection::BoxError};
+use crate::WellFormedChannel;
 
 /// Pause after each message, so that a flood of errors does not become a flood of calls. Nodes report as often.
 const PAUSE: Duration = Duration::from_millis(50);

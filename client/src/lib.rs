@@ -64,48 +64,37 @@
 //! [`WellFormedLayer`] gives you the same errors for a channel of your own.
 #![forbid(unsafe_code)]
 
-mod balance;
 mod builder;
-mod call;
-mod codes;
-mod connection;
 mod error;
 mod error_reports;
 mod jobs;
-mod member;
-mod observer;
-mod policy;
-mod progress;
 mod record_queries;
-#[doc(hidden)]
-pub mod records;
 mod replicated;
-mod response;
 mod roster;
-mod stats;
 #[cfg(any(test, feature = "testing"))]
 #[doc(hidden)]
 pub mod testing;
 mod well_formed;
 
+pub use wardkeep_balance::{
+    AttemptPhase, Cost, LoserStats, MemberStats, StatsSnapshot,
+    endpoint::Diversity,
+    policy::{HedgeDelay, HedgingLimits, ReplicationPolicy, SentOnce},
+};
 pub use wardkeep_proto::{
     endpoint::{endpoint, node_endpoint},
     v1::NotHedged,
 };
-
 #[doc(hidden)]
-pub use crate::connection::http_server::{HttpServer, NotReady};
+pub use wardkeep_transport::connection::{HttpServer, NotReady};
+pub use wardkeep_transport::{
+    Attempt, CallObserver, CallSummary, Ending, Member, Offer, ResponseExt, Winner,
+};
+
+use crate::error::ConfigError;
 pub use crate::{
-    balance::pick::Diversity,
     builder::{ReplicatedBuilder, ReplicatedLayer},
     jobs::{Job, Jobs, Queue},
-    member::{Member, Offer},
-    observer::{CallObserver, CallSummary},
-    policy::{HedgeDelay, ReplicationPolicy, hedging::HedgingLimits},
-    progress::{AttemptPhase, Cost},
     replicated::Replicated,
-    response::{Attempt, Ending, ResponseExt, SentOnce, Winner},
-    stats::{LoserStats, MemberStats, StatsSnapshot},
     well_formed::{WellFormedChannel, WellFormedLayer},
 };
-pub(crate) use crate::{codes::*, error::*, response::*, stats::*};

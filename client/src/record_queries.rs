@@ -11,12 +11,11 @@ use tokio::{
 use tonic::{Status, body::Body};
 use tower::Service;
 use wardkeep_proto::v1::requests_client::RequestsClient;
+use wardkeep_transport::{connection::BoxError, records::FindRecords};
 
 use crate::{
     Member, WellFormedChannel,
-    connection::BoxError,
     error_reports::{REFUSED_PAUSE, is_refusal},
-    records::FindRecords,
 };
 
 /// Pause after the supervisor could not be reached. A proxy reports as often.

@@ -11,6 +11,7 @@ use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::DropGuard;
 use tonic::{Status, body::Body};
 use tower::Service;
+use wardkeep_balance::policy::methods::Declared;
 use wardkeep_proto::{
     Error,
     context::{self, NEVER, Recorder},
@@ -20,16 +21,13 @@ use wardkeep_proto::{
     protocol::http::message::HttpRequest,
     v1,
 };
-
-use crate::{
-    Member, StatsSnapshot,
+use wardkeep_transport::{
     call::{self, Shared, identify},
     connection::BoxFuture,
-    error_reports::ErrorReports,
-    policy::methods::Declared,
     records::RecordCall,
-    roster::Roster,
 };
+
+use crate::{Member, StatsSnapshot, error_reports::ErrorReports, roster::Roster};
 
 /// A channel that sends calls to several members. The [crate documentation](crate) explains how. It is cheap
 /// to clone. Clones share members, connections and counters.
@@ -62,7 +60,10 @@ impl Replicated {
     pub fn stats(&self) -> StatsSnapshot {
         let shared = &self.shared;
         let lingering = shared.tasks.losers();
-        StatsSnapshot { members: shared.members.stats(Instant::now()), lingering, ..shared.stats.snapshot() }
+        let mut stats = shared.stats.snapshot();
+        stats.members = shared.members.stats(Instant::now());
+        stats.lingering = lingering;
+        stats
     }
 
     /// Replaces what the channel knows from [descriptors](crate::ReplicatedBuilder::descriptors). Use it if you learn them

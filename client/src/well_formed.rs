@@ -11,6 +11,7 @@ use http::{Request, Response};
 use tokio::time::{Instant, timeout_at};
 use tonic::{Status, body::Body};
 use tower::{Layer, Service};
+use wardkeep_balance::race::Outcome;
 use wardkeep_proto::{
     Error,
     causes::find,
@@ -18,10 +19,9 @@ use wardkeep_proto::{
     framing::Framing,
     headers::{GRPC_ACCEPT_ENCODING, GRPC_STATUS},
 };
-
-use crate::{
+use wardkeep_transport::{
     AttemptError, CallError,
-    call::{Outcome, PassThrough, body, identify, outcome},
+    call::{PassThrough, body, identify, outcome},
     connection::{BoxError, BoxFuture, Peer, peer},
     originated_here,
 };

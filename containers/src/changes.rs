@@ -1,10 +1,6 @@
 //! Does what the pool of a ward asks of the engine.
 
-use std::{
-    pin::pin,
-    sync::{Arc, Weak},
-    time::Duration,
-};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use bollard::{
     Docker,
@@ -23,9 +19,8 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep},
 };
-use wardkeep_node::{
-    containers::{Change, Container, DeployPlan, Engine, Role, Service, State, Usage},
-    outgoing::CopyCalls,
+use wardkeep_node::containers::{
+    CallCounter, Change, Container, DeployPlan, Engine, Role, Service, State, Usage,
 };
 
 use super::{
@@ -431,7 +426,7 @@ impl Engine for ServiceEngine {
         ask.boxed()
     }
 
-    fn count_calls_in(&self, id: &str, calls: Weak<CopyCalls>) {
+    fn count_calls_in(&self, id: &str, calls: CallCounter) {
         let mut project = self.compose.project.lock();
         if project.has(id) {
             project.calls.insert(id.to_owned(), calls);

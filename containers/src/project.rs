@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     net::{IpAddr, SocketAddr},
-    sync::{Arc, Weak},
+    sync::Arc,
     time::Duration,
 };
 
@@ -11,7 +11,7 @@ use bollard::models::{ContainerInspectResponse, ContainerSummary};
 use chrono::{DateTime, Utc};
 use tokio::{sync::watch, time::Instant};
 use wardkeep_node::{
-    containers::{Container, Health, Role, Service, State},
+    containers::{CallCounter, Container, Health, Role, Service, State},
     outgoing::CopyCalls,
 };
 
@@ -65,7 +65,7 @@ pub(super) struct Project {
     /// By service.
     pub(super) port_problems: BTreeMap<String, String>,
     /// By the ID of the container that makes them.
-    pub(super) calls: HashMap<String, Weak<CopyCalls>>,
+    pub(super) calls: HashMap<String, CallCounter>,
     /// The ID of the container that has each.
     addresses: HashMap<IpAddr, String>,
 }
@@ -94,7 +94,7 @@ impl Project {
     }
 
     pub(super) fn caller(&self, address: IpAddr) -> Option<Arc<CopyCalls>> {
-        self.calls.get(self.addresses.get(&address)?)?.upgrade()
+        self.calls.get(self.addresses.get(&address)?)?.upgrade()?.downcast().ok()
     }
 
     pub(super) fn tags(&self) -> BTreeSet<String> {

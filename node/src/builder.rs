@@ -17,6 +17,7 @@ use tokio::{net::TcpListener, runtime::Handle, sync::mpsc, task::JoinSet, time::
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tower::{BoxError, Layer, Service, service_fn, util::BoxCloneSyncService};
+use wardkeep_process::{inheritance::Inheritance, output_files, state_dir::StateDir};
 use wardkeep_proto::{
     Error,
     context::ServedBy,
@@ -55,11 +56,9 @@ use crate::{
     kept::{Kept, OwnRules},
     node::{Node, NodeHandle, OWNER_REQUEST_QUEUE},
     overload::{ConfiguredLimits, Tenants},
-    process::{inheritance::Inheritance, output_files},
     reexec,
     request::{Audience, NodeLayer, RouteTable, Routing, Wards},
     restart_hook::RestartHook,
-    state_dir::StateDir,
     trial::candidate,
     ward::{Ward, WardTable, rules},
 };

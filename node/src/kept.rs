@@ -4,10 +4,9 @@
 use std::collections::{BTreeSet, HashMap};
 
 use prost::Message as _;
-use wardkeep_proto::{load::hash, v1};
+use wardkeep_process::state_dir::{StateDir, StateFile};
+use wardkeep_proto::{stable_hash::hash, v1};
 use wardkeep_server::checksum;
-
-use crate::state_dir::{StateDir, StateFile};
 
 /// In [`v1::KeptLimits::own_rules`]. No ward has this name.
 const PUBLIC_SERVICES: &str = "supervisor/";

@@ -7,7 +7,7 @@
 //! Calls arrive at the HTTP/2 server of `wardkeep_server`. `request` routes each of them to the current
 //! incarnation of its ward. `control` is the control loop. It owns the states of all wards (`ward`) and the
 //! session with the supervisor. It runs on its own thread and runtime, so that the node still sends
-//! heartbeats, carries out commands and restarts wards while the runtime of the wards is blocked. `process`
+//! heartbeats, carries out commands and restarts wards while the runtime of the wards is blocked. `wardkeep_process`
 //! runs external programs.
 //!
 //! # Features
@@ -33,17 +33,14 @@ mod config;
 mod control;
 mod error;
 mod fatal_requests;
-mod handover;
 mod kept;
 mod last_words;
 mod losers;
-mod machine;
 mod node;
 mod one_off;
 #[doc(hidden)]
 pub mod outgoing;
 mod overload;
-mod process;
 mod reexec;
 mod request;
 mod restart_hook;
@@ -51,7 +48,6 @@ mod results;
 mod serving;
 mod signals;
 mod stall;
-mod state_dir;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod trial;
@@ -71,12 +67,10 @@ pub use wardkeep_server::{
 };
 pub use wardkeep_steward::{Backoff, Escalate, GroupSpec, Restart, Strategy};
 
-#[doc(hidden)]
 pub use crate::{
     attempts::in_flight::AttemptsInFlight,
     one_off::StoredReleases,
     overload::worker_queue::WorkerQueue,
-    process::containers,
     reexec::{has_socket_of_systemd, socket_of_systemd},
     upgrader::Upgrader,
     ward::rules::DeployRules,
@@ -89,11 +83,13 @@ pub use crate::{
     last_words::last_words,
     node::{Node, NodeHandle},
     overload::{Priority, Rate, TenantLimits, Tenants},
-    process::{Describe, Listen, Program, ProgramOutput, Protocol, Recycle, Serve, StartError},
     request::Audience,
     signals::{shutdown_signal, signalled},
     ward::{OnPanic, OrderError, ProcessWard, ServiceWard, TaskWard, Ward, WardContext, WorkUnit},
 };
+#[doc(hidden)]
+pub use wardkeep_process::containers;
+pub use wardkeep_process::{Describe, Listen, Program, ProgramOutput, Protocol, Recycle, Serve, StartError};
 
 #[cfg(feature = "mimalloc")]
 #[global_allocator]

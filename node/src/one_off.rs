@@ -8,12 +8,8 @@ use std::{
 };
 
 use prost::Message as _;
+use wardkeep_process::{LinkTargets, Program, Release, Releases, state_dir::StateDir};
 use wardkeep_proto::v1;
-
-use crate::{
-    process::{LinkTargets, Program, Release, Releases},
-    state_dir::StateDir,
-};
 
 /// The files that a node has stored.
 pub struct StoredReleases {

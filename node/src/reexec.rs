@@ -16,6 +16,7 @@ use nix::{
     unistd::{AccessFlags, access},
 };
 use tokio::time::timeout;
+use wardkeep_process::handover::HELD_VARIABLE;
 use wardkeep_proto::Error;
 use wardkeep_server::{
     log_queue,
@@ -40,9 +41,6 @@ pub(crate) struct Plan {
 /// How long the program may take to check whether it could run. This has to be less than 5 s: if a node does
 /// not answer by then, its supervisor launches it again.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(4);
-
-/// Environment variable that passes a [`Handover`] from one image of this process to the next.
-pub(crate) const HELD_VARIABLE: &str = "WARDKEEP_HELD";
 
 /// Why a ward stays down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

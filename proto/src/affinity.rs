@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderValue};
 
 use crate::{
     headers::{AFFINITY, SESSION, find_header},
-    load::hash,
+    stable_hash::hash,
 };
 
 /// A server that answers nothing keeps its sessions for this long. It may be busy, and nginx waits as long.

@@ -48,8 +48,6 @@ pub mod hooked_io;
 pub mod http2;
 pub mod identity;
 #[doc(hidden)]
-pub mod load;
-#[doc(hidden)]
 pub mod outgoing;
 #[doc(hidden)]
 pub mod patterns;
@@ -60,6 +58,8 @@ pub mod reflection;
 pub mod requests;
 #[doc(hidden)]
 pub mod retry_budget;
+#[doc(hidden)]
+pub mod stable_hash;
 pub mod supervisors;
 #[doc(hidden)]
 pub mod sync;

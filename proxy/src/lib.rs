@@ -71,7 +71,7 @@ use wardkeep_server::{
     error::ServerError,
     error_buffer::ErrorBuffer,
     health::Health,
-    http2::{Limits, Strangers, Witness as _},
+    http2::{Limits, RequestObserver as _, Strangers},
     systemd::{self, Systemd},
     upgrade::{self, GRACE, first_process, listeners},
     web_port::{self, Access},

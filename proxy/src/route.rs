@@ -8,10 +8,8 @@ use tokio::sync::watch;
 use tonic::{Status, body::Body};
 use tonic_health::pb::health_server::SERVICE_NAME as HEALTH;
 use wardkeep_client::{Replicated, Winner};
-use wardkeep_node::outgoing::{
-    CopyCalls,
-    way_out::{Owner, VARIABLE},
-};
+use wardkeep_node::outgoing::{CopyCalls, way_out::Owner};
+use wardkeep_process::PROXY_VARIABLE;
 use wardkeep_proto::{
     Error, Kind,
     attempt::Entrance,
@@ -55,9 +53,9 @@ pub(super) enum Refusal {
     NotServed(String),
     #[error("no node offers {0:.200} at the moment")]
     Gone(String),
-    #[error("only {user} and root may use the {VARIABLE} of ward {ward}")]
+    #[error("only {user} and root may use the {PROXY_VARIABLE} of ward {ward}")]
     NotOwner { ward: Arc<str>, user: String },
-    #[error("{VARIABLE} leads only to wards; to call {0:.200}, connect to the supervisor")]
+    #[error("{PROXY_VARIABLE} leads only to wards; to call {0:.200}, connect to the supervisor")]
     ControlPlane(String),
 }
 

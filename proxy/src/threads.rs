@@ -11,7 +11,7 @@ use tokio::{
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::transport::server::{Connected as _, TcpConnectInfo};
 use wardkeep_server::{
-    http2::{Listener, Witness},
+    http2::{Listener, RequestObserver},
     open_files,
 };
 
@@ -101,7 +101,7 @@ impl Listener for SpreadListener {
         self.chosen.clone()
     }
 
-    fn witness(&self) -> Option<Arc<dyn Witness>> {
+    fn observer(&self) -> Option<Arc<dyn RequestObserver>> {
         Some(self.records.clone()?)
     }
 }

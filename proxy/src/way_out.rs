@@ -15,7 +15,8 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tower::BoxError;
 use wardkeep_client::Member;
 use wardkeep_config::proxy::ProxyFile;
-use wardkeep_node::outgoing::way_out::{Owner, Proxy, VARIABLE};
+use wardkeep_node::outgoing::way_out::{Owner, Proxy};
+use wardkeep_process::PROXY_VARIABLE;
 use wardkeep_proto::{endpoint::reachable, protocol::grpc::is_grpc, v1};
 use wardkeep_server::{
     http2::{self, Limits, Protocols, Strangers},
@@ -163,7 +164,7 @@ impl Proxy for WayOut {
         Box::pin(async move {
             let ward = owner.ward.clone();
             if let Err(error) = self.serve_port(listener, first, owner).await {
-                tracing::error!(%ward, %error, "its {VARIABLE} is closed; restart the ward");
+                tracing::error!(%ward, %error, "its {PROXY_VARIABLE} is closed; restart the ward");
             }
         })
     }

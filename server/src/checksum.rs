@@ -1,7 +1,7 @@
 //! Messages on disk. Protobuf alone takes an empty file for a message, and many that are cut short.
 
 use prost::Message;
-use wardkeep_proto::load::hash;
+use wardkeep_proto::stable_hash::hash;
 
 /// The message, and then eight bytes of FNV-1a.
 pub fn encode(message: &impl Message) -> Vec<u8> {

@@ -45,7 +45,7 @@ use crate::{
 
 pub use crate::{
     connections::{Calling, Connection, Place},
-    http1::Witness,
+    http1::RequestObserver,
     limits::{Limits, SMALL_REQUEST_BYTES},
     streams::Protocols,
 };
@@ -70,7 +70,7 @@ pub trait Listener: Send + 'static {
     }
 
     /// Who keeps the records of its requests.
-    fn witness(&self) -> Option<Arc<dyn Witness>> {
+    fn observer(&self) -> Option<Arc<dyn RequestObserver>> {
         None
     }
 }
@@ -283,7 +283,7 @@ where
             place,
             service: service.clone(),
             handshakes: handshakes.clone(),
-            witness: listener.witness(),
+            observer: listener.observer(),
             protocols,
             strangers,
             limits,
@@ -296,8 +296,8 @@ where
     let grace = upgrade::grace_if_retired().unwrap_or(limits.shutdown_grace);
     if timeout(grace, tasks.wait()).await.is_err() {
         tracing::warn!(?grace, "calls did not finish in time; closing their connections");
-        if let Some(witness) = listener.witness() {
-            witness.grace_is_over();
+        if let Some(observer) = listener.observer() {
+            observer.grace_is_over();
         }
         end.cancel();
         let _ = timeout(Duration::from_secs(1), tasks.wait()).await;
@@ -312,7 +312,7 @@ struct Accepted {
     place: Place,
     service: Handler,
     handshakes: Handshakes,
-    witness: Option<Arc<dyn Witness>>,
+    observer: Option<Arc<dyn RequestObserver>>,
     protocols: Protocols,
     strangers: Strangers,
     limits: Limits,
@@ -331,7 +331,7 @@ impl Accepted {
     }
 
     async fn serve(self, goaway: Shared<BoxFuture<'static, ()>>, end: CancellationToken) {
-        let Self { io, info, place, service, handshakes, witness, protocols, strangers, limits } = self;
+        let Self { io, info, place, service, handshakes, observer, protocols, strangers, limits } = self;
         let here = place.connection();
         let (local, peer) = info.as_ref().map_or((None, None), |info| (info.local_addr, info.remote_addr));
         // Boxed, so that an idle connection needs no room for it.
@@ -352,7 +352,7 @@ impl Accepted {
                 info,
                 connection: here,
                 caller,
-                witness,
+                observer,
                 audience: http1::Audience::Visitors,
             };
             let goaway = select(goaway, outdated).map(drop).boxed();

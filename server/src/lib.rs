@@ -78,11 +78,7 @@ pub mod telemetry;
 #[doc(hidden)]
 pub mod throttle;
 #[doc(hidden)]
-pub mod tunnel;
-#[doc(hidden)]
 pub mod upgrade;
-#[doc(hidden)]
-pub mod upstream;
 pub mod variables;
 #[doc(hidden)]
 pub mod web_port;

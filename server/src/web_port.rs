@@ -120,7 +120,7 @@ async fn connection(
         head_timeout: limits.handshake_timeout,
         head_bytes: limits.header_bytes as usize,
     };
-    let from = http1::Origin { info, connection: connection.clone(), caller: None, witness: None, audience };
+    let from = http1::Origin { info, connection: connection.clone(), caller: None, observer: None, audience };
     let goaway = CancellationToken::new();
     let mut served = pin!(http1::serve(
         io,

@@ -31,12 +31,12 @@ use wardkeep_proto::{
     Error,
     endpoint::without_ipv4_brackets,
     identity::Role,
-    load::hash,
     machine_name,
+    stable_hash::hash,
     supervisors::Supervisors,
     tls::{Tls, is_loopback},
 };
-use wardkeep_proxy as proxy;
+use wardkeep_proxy::{self as proxy};
 use wardkeep_server::{
     panics,
     process_state::raise_file_limit,

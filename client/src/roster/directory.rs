@@ -16,9 +16,10 @@ use wardkeep_proto::{
     patterns::ANY_SERVICE,
     v1::{self, DirectoryView, WatchDirectoryRequest, directory_client::DirectoryClient},
 };
+use wardkeep_transport::connection::BoxError;
 
 use super::{Roster, listing::Listing, nodes::ask_those_in_doubt};
-use crate::{Member, WellFormedChannel, connection::BoxError};
+use crate::{Member, WellFormedChannel};
 
 /// A directory sends its first view as soon as it accepts a watch. After this time, the watch is started
 /// again.

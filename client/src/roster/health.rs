@@ -14,13 +14,12 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tonic::{Code, Request, Status, client::Grpc};
 use tonic_prost::ProstCodec;
 use tower::{ServiceExt as _, util::BoxService};
+use wardkeep_balance::endpoint::Condition;
 use wardkeep_proto::{affinity::MAX_SILENCE, checked::Checked, text::clean};
+use wardkeep_transport::members::Endpoint;
 
 use super::{Roster, checks::Health};
-use crate::{
-    NotReady,
-    balance::{Condition, Subchannel},
-};
+use crate::NotReady;
 
 /// The pause between two checks, and how long each may take.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -37,11 +36,11 @@ const SERVICE_UNKNOWN: i32 = 3;
 const NO_ANSWER: &str = "it does not answer its health check";
 
 /// Runs until the member has left, and its last call has ended.
-pub(super) async fn follow(roster: Arc<Roster>, link: Weak<Subchannel>) {
+pub(super) async fn follow(roster: Arc<Roster>, link: Weak<Endpoint>) {
     tokio::join!(follow_whole(&roster, &link), follow_services(&roster, &link));
 }
 
-async fn follow_whole(roster: &Arc<Roster>, link: &Weak<Subchannel>) {
+async fn follow_whole(roster: &Arc<Roster>, link: &Weak<Endpoint>) {
     let name = roster.list.lock().health_name.clone().unwrap_or_default();
     let (mut answered, mut health) = (Instant::now(), Health::Pending);
     let mut signs_of_life = 0;
@@ -77,7 +76,7 @@ async fn follow_whole(roster: &Arc<Roster>, link: &Weak<Subchannel>) {
 
 /// Tells a frozen member from a busy one: busy workers delay a check, but no handshake. The member's next answer changes the
 /// list, which ends the verdict.
-async fn judge_silence(link: &Subchannel, answered: Instant) {
+async fn judge_silence(link: &Endpoint, answered: Instant) {
     if answered.elapsed() < FROZEN_AFTER {
         if timeout(INTERVAL, link.is_alive()).await != Ok(true) {
             link.suspect();
@@ -95,7 +94,7 @@ async fn judge_silence(link: &Subchannel, answered: Instant) {
 }
 
 /// Checks all services in rounds. A new one is checked at once, because calls wait for that.
-async fn follow_services(roster: &Arc<Roster>, link: &Weak<Subchannel>) {
+async fn follow_services(roster: &Arc<Roster>, link: &Weak<Endpoint>) {
     let (mut changes, mut next_round) = (roster.source.subscribe(), Instant::now());
     while let Some(link) = link.upgrade() {
         let is_round = next_round <= Instant::now();
@@ -112,7 +111,7 @@ async fn follow_services(roster: &Arc<Roster>, link: &Weak<Subchannel>) {
     }
 }
 
-async fn check_service(roster: &Arc<Roster>, link: &Arc<Subchannel>, service: String, before: Health) {
+async fn check_service(roster: &Arc<Roster>, link: &Arc<Endpoint>, service: String, before: Health) {
     let (found, why) =
         check(link, &service, before).await.unwrap_or_else(|| (Health::Busy, NO_ANSWER.to_owned()));
     record(roster, link, &service, before, found, &why);
@@ -121,7 +120,7 @@ async fn check_service(roster: &Arc<Roster>, link: &Arc<Subchannel>, service: St
 /// Tells the list and the log what a check has found. Returns the health from now on.
 fn record(
     roster: &Arc<Roster>,
-    link: &Subchannel,
+    link: &Endpoint,
     service: &str,
     before: Health,
     found: Health,
@@ -139,7 +138,7 @@ fn record(
 }
 
 /// Returns the health, and the reason if it is bad. `None` if there is no answer in time.
-async fn check(link: &Arc<Subchannel>, service: &str, before: Health) -> Option<(Health, String)> {
+async fn check(link: &Arc<Endpoint>, service: &str, before: Health) -> Option<(Health, String)> {
     let limit = if before.takes_calls() { INTERVAL } else { UNREADY_TIMEOUT };
     if let Some(server) = &link.http_server {
         return Some(match timeout(limit, server.check()).await.ok()? {
@@ -174,7 +173,7 @@ async fn check(link: &Arc<Subchannel>, service: &str, before: Health) -> Option<
 }
 
 /// The request is encoded like a `google.protobuf.StringValue`, and the reply like an `Int32Value`.
-async fn ask(link: &Arc<Subchannel>, service: &str) -> Result<i32, Status> {
+async fn ask(link: &Arc<Endpoint>, service: &str) -> Result<i32, Status> {
     let mut grpc = Grpc::new(BoxService::new(Checked(link.channel()).map_err(Status::from_error)));
     grpc.ready().await?;
     let path = PathAndQuery::from_static("/grpc.health.v1.Health/Check");

@@ -6,9 +6,10 @@ use std::{
 };
 
 use wardkeep_proto::endpoint::address;
+use wardkeep_transport::members::Source;
 
 use super::checks::{Awaited, Checks};
-use crate::{ConfigError, Member, balance::Source};
+use crate::{ConfigError, Member};
 
 /// Everything that is known about the members.
 #[derive(Default)]
@@ -139,11 +140,15 @@ impl List {
     fn expand(&self, given: &Member) -> Vec<Member> {
         let Some(name) = dns_name(given, &self.labels) else { return vec![given.clone()] };
         let uri = format!("{}://{name}", if self.has_tls { "https" } else { "http" });
-        let whole = Member { name: name.to_owned(), uri, ..given.clone() };
-        let one = |address: &SocketAddr| Member {
-            name: address.to_string(),
-            address: Some(*address),
-            ..whole.clone()
+        let mut whole = given.clone();
+        whole.name = name.to_owned();
+        whole.uri = uri;
+
+        let one = |address: &SocketAddr| {
+            let mut member = whole.clone();
+            member.name = address.to_string();
+            member.address = Some(*address);
+            member
         };
         self.records
             .get(name)
@@ -168,6 +173,11 @@ mod tests {
 
     fn records(hosts: &[u8]) -> BTreeSet<SocketAddr> {
         hosts.iter().map(|host| SocketAddr::from(([10, 0, 0, *host], 1))).collect()
+    }
+
+    fn listed_as(mut member: Member) -> Member {
+        member.is_listed = true;
+        member
     }
 
     #[test]
@@ -196,7 +206,7 @@ mod tests {
     fn kept_members_have_the_services_that_the_directory_lacks() {
         let member = |name| Member::new(name, "u");
         let given = vec![member("any"), member("ab").offering("A").offering("B"), member("a").offering("A")];
-        let listed = Some(vec![Member { is_listed: true, ..member("node").offering("A") }]);
+        let listed = Some(vec![listed_as(member("node").offering("A"))]);
         let mut list = List { given, listed, ..List::default() };
         assert_eq!(shown(&mut list), ["node u A"]);
         list.keeps_given = true;
@@ -221,7 +231,7 @@ mod tests {
             ["unix:a.sock", "unix:/a", "unix:///a", "unix-abstract:a"].map(|uri| socket(uri).unwrap());
         assert_eq!(paths, ["a.sock", "/a", "/a", "\0a"]);
         assert_eq!(["unix:", "unix://host/a", "unix-abstract:"].map(socket), [None, None, None]);
-        assert_eq!(Member { is_listed: true, ..Member::new("m", "unix:/a") }.socket(), None);
+        assert_eq!(listed_as(Member::new("m", "unix:/a")).socket(), None);
     }
 
     #[test]

@@ -20,16 +20,16 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use wardkeep_proto::{sync::Mutex, v1};
+use wardkeep_transport::{
+    connection::BoxFuture,
+    members::{Members, Source},
+};
 
 use self::{
     checks::{Awaited, WAIT_FOR_REST},
     list::List,
 };
-use crate::{
-    ConfigError, Member,
-    balance::{Members, Source},
-    connection::BoxFuture,
-};
+use crate::{ConfigError, Member};
 
 /// The longest that a call waits for first checks. After that, it tries members that are not ready.
 const WAIT_FOR_FIRST: Duration = Duration::from_secs(1);
@@ -80,7 +80,7 @@ impl Roster {
         self.source.send_replace(list.source());
         for link in self.members.unlisted().iter().filter(|_| self.checks_health) {
             if link.frozen.set(Default::default()).is_ok() {
-                self.members.wiring.tasks.run(health::follow(self.clone(), Arc::downgrade(link)));
+                self.members.channel_shared.tasks.run(health::follow(self.clone(), Arc::downgrade(link)));
             }
         }
     }
@@ -165,7 +165,7 @@ impl Roster {
                 let changed = Arc::new(Notify::new());
                 *names = self
                     .members
-                    .wiring
+                    .channel_shared
                     .tasks
                     .run(dns::follow(self.clone(), changed.clone()))
                     .then_some(changed);

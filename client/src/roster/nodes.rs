@@ -18,9 +18,9 @@ use wardkeep_proto::{
     checked::Checked,
     v1::{self, offers_client::OffersClient},
 };
+use wardkeep_transport::members::{Endpoint, Members};
 
 use super::listing::{Answer, Listing};
-use crate::balance::{Members, Subchannel};
 
 /// The pause between two questions to one node.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -30,7 +30,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const AT_A_TIME: usize = 64;
 
 /// The nodes in doubt, by name. Their links are apart from those of the calls, because such a node need not be a member.
-type InDoubt = HashMap<String, (v1::NodeInfo, Arc<Subchannel>)>;
+type InDoubt = HashMap<String, (v1::NodeInfo, Arc<Endpoint>)>;
 
 /// Runs until it is dropped.
 pub(super) async fn ask_those_in_doubt(listing: &watch::Sender<Listing>, members: &Members) -> Infallible {
@@ -38,7 +38,7 @@ pub(super) async fn ask_those_in_doubt(listing: &watch::Sender<Listing>, members
     changes.mark_changed();
     let mut in_doubt = InDoubt::new();
     // Each link is here or among the open questions. The first is due first.
-    let mut waiting = VecDeque::<(Instant, Arc<Subchannel>)>::new();
+    let mut waiting = VecDeque::<(Instant, Arc<Endpoint>)>::new();
     let mut open = FuturesUnordered::new();
     loop {
         let next = waiting.front().map(|(at, _)| *at).filter(|_| open.len() < AT_A_TIME);
@@ -66,12 +66,12 @@ pub(super) async fn ask_those_in_doubt(listing: &watch::Sender<Listing>, members
 }
 
 /// `None` if the doubt for which this link was made is over.
-fn node_of<'a>(link: &Arc<Subchannel>, in_doubt: &'a InDoubt) -> Option<&'a v1::NodeInfo> {
+fn node_of<'a>(link: &Arc<Endpoint>, in_doubt: &'a InDoubt) -> Option<&'a v1::NodeInfo> {
     in_doubt.get(&*link.name).filter(|(_, current)| current == link).map(|(node, _)| node)
 }
 
 /// Returns the links to the nodes that have come into doubt.
-fn follow(listing: &Listing, in_doubt: &mut InDoubt, members: &Members) -> Vec<Arc<Subchannel>> {
+fn follow(listing: &Listing, in_doubt: &mut InDoubt, members: &Members) -> Vec<Arc<Endpoint>> {
     let mut before = std::mem::take(in_doubt);
     let mut new_links = Vec::new();
     for node in listing.in_doubt() {
@@ -88,7 +88,7 @@ fn follow(listing: &Listing, in_doubt: &mut InDoubt, members: &Members) -> Vec<A
     new_links
 }
 
-async fn ask(link: Arc<Subchannel>, serves_offers: bool) -> Answer {
+async fn ask(link: Arc<Endpoint>, serves_offers: bool) -> Answer {
     let asking = async {
         if !serves_offers {
             return link.is_alive().await.then_some(Answer::Alive);

@@ -1,19 +1,21 @@
 //! A channel without sockets and clock.
 //!
-//! It drives the same state machines as [`crate::call`]: the race, the members' health and the budgets make
+//! It drives the same state machines as [`wardkeep_transport::call`]: the race, the members' health and the budgets make
 //! all decisions.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
-use wardkeep_proto::load::Departure;
-
-use crate::{
-    FATAL, SentOnce, Stats,
-    balance::{Asking, Candidate, Choice, Labels, MemberHealth, Room, choose, costs, utilisation},
-    call::{Decision, Event, Outcome, Race, Record, Window},
+use wardkeep_balance::{
+    FATAL, Stats,
+    endpoint::{Candidate, Choice, Labels, MemberHealth, PickContext, Room, choose, costs, utilisation},
+    load::Departure,
     policy::{AttemptBudget, CallInfo, HedgingLimits, Plan, Reading, ReplicationPolicy, Rules, rules},
+    race::{Decision, Event, Outcome, Race, Record},
 };
+use wardkeep_transport::call::Window;
+
+use crate::SentOnce;
 
 /// What a channel has done so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -120,7 +122,7 @@ impl Pilot {
 
     /// Starts a call of a method that may take as long as `allowed`.
     pub(super) fn begin(&mut self, now: Duration, method: u64, allowed: Duration) -> Flight {
-        let asking = Asking { method, repeatable: self.plan.repeatable(), at: now };
+        let asking = PickContext { method, repeatable: self.plan.repeatable(), at: now };
         let members = self.members.len();
         self.members.iter_mut().for_each(|it| it.considered(members));
         let looks = Vec::from_iter(self.members.iter().map(|it| it.look(asking)));

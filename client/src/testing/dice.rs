@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::balance::mix;
+use wardkeep_balance::endpoint::mix;
 
 /// A source of random numbers.
 #[derive(Clone, Debug)]

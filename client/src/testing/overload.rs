@@ -3,13 +3,12 @@
 
 use std::time::Duration;
 
-use crate::{
-    policy::{HedgeDelay, HedgingLimits, ReplicationPolicy},
-    testing::{
-        channel::{Pilot, Tally},
-        dice::Dice,
-        world::{Calls, Server, World},
-    },
+use wardkeep_balance::policy::{HedgeDelay, HedgingLimits, ReplicationPolicy};
+
+use crate::testing::{
+    channel::{Pilot, Tally},
+    dice::Dice,
+    world::{Calls, Server, World},
 };
 
 const MS: Duration = Duration::from_millis(1);

@@ -9,14 +9,12 @@ use std::{
     time::Duration,
 };
 
+use wardkeep_balance::race::{self, Outcome};
 use wardkeep_proto::error::Code;
 
-use crate::{
-    call::{Outcome, race},
-    testing::{
-        Dice, Pilot,
-        channel::{Flight, SimAction},
-    },
+use crate::testing::{
+    Dice, Pilot,
+    channel::{Flight, SimAction},
 };
 
 const ONE_WAY: Duration = Duration::from_micros(200);

@@ -4,14 +4,12 @@
 
 use std::time::Duration;
 
+use wardkeep_balance::policy::{HedgingLimits, ReplicationPolicy};
 use wardkeep_proto::error::Code;
 
-use crate::{
-    policy::{HedgingLimits, ReplicationPolicy},
-    testing::{
-        Dice, Pilot,
-        stack::{Stack, Trigger, UserCall},
-    },
+use crate::testing::{
+    Dice, Pilot,
+    stack::{Stack, Trigger, UserCall},
 };
 
 const MS: Duration = Duration::from_millis(1);

@@ -4,10 +4,9 @@
 
 use std::time::Duration;
 
-use crate::{
-    policy::{HedgeDelay, HedgingLimits, ReplicationPolicy},
-    testing::{Calls, Dice, Ill, Pilot, Server, World},
-};
+use wardkeep_balance::policy::{HedgeDelay, HedgingLimits, ReplicationPolicy};
+
+use crate::testing::{Calls, Dice, Ill, Pilot, Server, World};
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);

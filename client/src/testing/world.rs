@@ -6,13 +6,13 @@ use std::{
     time::Duration,
 };
 
+use wardkeep_balance::{
+    endpoint::mix,
+    race::{self, Outcome, Pushback},
+};
 use wardkeep_proto::error::Code;
 
-use crate::{
-    balance::mix,
-    call::{Outcome, Pushback, race},
-    testing::channel::{Flight, Pilot, SimAction, Tally},
-};
+use crate::testing::channel::{Flight, Pilot, SimAction, Tally};
 
 /// Time constant of the moving average with which a server reports its load.
 const LOAD_WINDOW: Duration = Duration::from_millis(250);

@@ -165,7 +165,8 @@ pub(crate) fn is_library(name: &str) -> bool {
             "core" | "std" | "alloc" | "tokio" | "tokio_util" | "tokio_stream" | "hyper" | "hyper_util"
             | "h2" | "tower" | "tonic" | "tonic_prost" | "futures_util" | "futures_core" | "http_body_util"
             | "tracing" | "backtrace" | "wardkeep_proto" | "wardkeep_client" | "wardkeep_node"
-            | "wardkeep_server" | "__rustc" | "?",
+            | "wardkeep_balance" | "wardkeep_process" | "wardkeep_transport" | "wardkeep_server" | "__rustc"
+            | "?",
             _,
         )) => true,
         Some(_) => false,

@@ -3,7 +3,7 @@
 //! A release is rejected when its deploy has ended, and not when it begins to go back. Otherwise the first node with the
 //! old release would get the calls of all others.
 //!
-//! A node knows its own releases by their files (`node/src/process/releases.rs`), and `server/src/deploys/releases.rs`
+//! A node knows its own releases by their files (`process/src/releases.rs`), and `server/src/deploys/releases.rs`
 //! matches those to a number (decision 12). `report/src/releases.rs` says which wards get no calls because of theirs,
 //! and `node/src/serving/copies.rs` does the same among copies.
 

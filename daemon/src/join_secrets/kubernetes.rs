@@ -11,8 +11,8 @@ use http_body_util::{BodyExt as _, Limited};
 use serde_json::{Value, json};
 use tokio::{net::TcpStream, time::timeout};
 use wardkeep_proto::tls::ClientTls as _;
-use wardkeep_server::upstream::send_single;
 use wardkeep_tls::MemberTls;
+use wardkeep_transport::upstream::send_single;
 
 /// Where the kubelet mounts the service account.
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";

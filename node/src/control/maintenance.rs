@@ -15,14 +15,13 @@ use nix::{
 };
 use procfs::{ProcResult, process::Process};
 use tokio::task::JoinSet;
+use wardkeep_process::{
+    Orphans, ProcessStats,
+    machine::{Sample, Shortages},
+};
 use wardkeep_proto::v1;
 
-use crate::{
-    machine::{Sample, Shortages},
-    process::{Orphans, ProcessStats},
-    results::Results,
-    ward::WardTable,
-};
+use crate::{results::Results, ward::WardTable};
 
 /// Shortest time between two scans of the processes of this machine.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);

@@ -1,7 +1,7 @@
 //! Answers requests for the output of programs. Each request gets one answer: at once if there are new lines,
 //! otherwise when there are some or when the time of the request is up.
 //!
-//! Lines are kept in the bounded [`Tail`](crate::process::Tail) of the ward and nowhere else. A client that reads
+//! Lines are kept in the bounded [`Tail`](wardkeep_process::Tail) of the ward and nowhere else. A client that reads
 //! more slowly than the program prints misses lines, and is told how many. The disk is used on other threads.
 
 use std::time::Duration;

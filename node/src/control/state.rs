@@ -13,6 +13,7 @@ use tokio::{
     time::Instant,
 };
 use tokio_util::sync::CancellationToken;
+use wardkeep_process::inheritance::Inheritance;
 use wardkeep_proto::{Error, v1};
 use wardkeep_server::{
     error_buffer::ErrorBuffer, health::Health, http2::Ending, systemd::Systemd, upgrade::files::Manifest,
@@ -26,7 +27,6 @@ use crate::{
         Leadership, Maintenance, OutputRequests, RuntimeWatch, SessionEvent, SessionLink, Symbolizer,
         Tracebacks, deploy::Deploys, session,
     },
-    process::inheritance::Inheritance,
     reexec,
     request::RouteTable,
     restart_hook::RestartHook,

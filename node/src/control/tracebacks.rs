@@ -5,9 +5,10 @@ use std::{
     time::Duration,
 };
 
+use wardkeep_process::traceback;
 use wardkeep_proto::{date, error::Code, v1};
 
-use crate::{process::traceback, ward::WardTable};
+use crate::ward::WardTable;
 
 /// Many frameworks print their traceback after the reply, and that of a container has to pass the engine.
 const PRINTED_WITHIN: Duration = Duration::from_millis(250);

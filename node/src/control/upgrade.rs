@@ -5,6 +5,7 @@ use std::{future::pending, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use prost::Message as _;
 use tokio::time::{Instant, timeout};
+use wardkeep_process::handover::{Envelope, NOTE, NodeState, ProcessState, Stop, VERSION, WardState, millis};
 use wardkeep_proto::v1::{self, node_message::Kind as Up};
 use wardkeep_server::{
     config_diff::sentence,
@@ -15,7 +16,6 @@ use wardkeep_steward::Phase;
 use crate::{
     config::NodeConfig,
     control::{ControlLoop, GOODBYE_TIMEOUT, OWN_TASKS_TIMEOUT, Obstacle, SessionEvent, UpgradeStep},
-    handover::{Envelope, NOTE, NodeState, ProcessState, Stop, VERSION, WardState, millis},
 };
 
 /// Jobs may still arrive for so long after the supervisor was told to hold them back. Later ones are refused.

@@ -27,6 +27,7 @@ use arc_swap::ArcSwapOption;
 use siphasher::sip::SipHasher24;
 use tokio::time::Instant;
 use uuid::Uuid;
+use wardkeep_process::state_dir::hasher;
 use wardkeep_proto::{sync::Mutex, v1};
 
 use self::{
@@ -43,11 +44,6 @@ const BLOCKED_ALONE: Duration = Duration::from_secs(10 * 60);
 
 /// So much of a request tells it from others, in bytes. Hashing all of a long one would take too much time.
 const ENOUGH: usize = 64 * 1024;
-
-/// Other processes and stored releases depend on these hashes.
-pub(crate) fn hasher([first, second]: [u64; 2]) -> SipHasher24 {
-    SipHasher24::new_with_keys(first, second)
-}
 
 /// See the [module](self).
 #[derive(Debug, Default)]

@@ -24,9 +24,6 @@ use wardkeep_server::upgrade::{self, files};
 
 use super::CopyCalls;
 
-/// The variable with the address.
-pub const VARIABLE: &str = "WARDKEEP_PROXY";
-
 /// Ports get an eighth of the files that the node may open beyond this number. So under a low limit, nearly as many
 /// programs start as without them.
 const RESERVED_FILES: u64 = 512;

@@ -18,11 +18,12 @@ use wardkeep_proto::sync::Mutex;
 
 use self::load::{LoadAverage, Reported};
 pub(crate) use self::permit::CallPermit;
-use super::{
-    admission::{Admission, Arrival, CallInfo, Decision, Limit},
-    tenants::Tenant,
+use wardkeep_balance::admission::{
+    rules::{Admission, Arrival, CallInfo, Decision, Limit},
     waiting::Position,
 };
+
+use super::tenants::Tenant;
 use crate::error::NodeError;
 
 /// Retry hint of a full ward until the first call has ended and shown how long calls take.
@@ -205,7 +206,7 @@ impl CallQueue {
     ) -> Entry {
         let mut answer = None;
         let mut admission = self.admission.lock();
-        let arrival = admission.arrive(self.at(now), call, tenant, || {
+        let arrival = admission.arrive(self.at(now), call, tenant.map(|it| &it.in_queue), || {
             let (waiter, receiver) = oneshot::channel();
             answer = Some(receiver);
             waiter
@@ -222,7 +223,7 @@ impl CallQueue {
 
     /// Admits waiting calls if there are places, and refuses those that have to leave.
     fn admit<'a>(self: &'a Arc<Self>, mut admission: MutexGuard<'a, Admission<Waiter>>) {
-        while let Some(decision) = admission.next() {
+        while let Some(decision) = admission.next_decision() {
             let (waiter, answer) = match decision {
                 Decision::Admit(waiter, ticket) => (waiter, Ok(CallPermit::new(self.clone(), ticket, true))),
                 Decision::Refuse(waiter) => (waiter, Err(self.refusal(&admission))),

@@ -19,6 +19,7 @@ use std::{
 
 use http::{HeaderMap, HeaderName};
 use tokio::time::Instant;
+use wardkeep_balance::admission::waiting;
 use wardkeep_proto::sync::Mutex;
 
 use super::refusal::Refusal;
@@ -233,7 +234,8 @@ pub(crate) struct OverLimit {
 #[derive(Debug)]
 pub(crate) struct Tenant {
     pub(crate) name: Arc<str>,
-    pub(crate) share: f64,
+    /// What the queues of wards know of it.
+    pub(crate) in_queue: waiting::Tenant,
     concurrency: Option<usize>,
     inside: AtomicUsize,
     buckets: Mutex<Vec<Bucket>>,
@@ -246,20 +248,14 @@ pub(crate) struct Tenant {
 impl Tenant {
     fn new(name: Arc<str>, limits: &TenantLimits, now: Duration) -> Self {
         Self {
+            in_queue: waiting::Tenant::new(&name, limits.share),
             name,
-            share: limits.share,
             concurrency: limits.concurrency,
             inside: AtomicUsize::new(0),
             buckets: Mutex::new(limits.rates.iter().map(|rate| Bucket::new(*rate, now)).collect()),
             refusal: Refusal::default(),
             is_metered: limits.rates.iter().any(|rate| rate.unit != Unit::Calls),
         }
-    }
-
-    /// A tenant without limits.
-    #[cfg(test)]
-    pub(crate) fn with_share(name: &str, share: f64) -> Arc<Self> {
-        Arc::new(Self::new(name.into(), &TenantLimits::new().share(share), Duration::ZERO))
     }
 
     /// Admits a call if no limit is in the way.

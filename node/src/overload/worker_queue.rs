@@ -16,7 +16,7 @@ use tonic::{Code, body::Body};
 use wardkeep_proto::{
     context::{NEVER, format_timeout, parse_timeout},
     headers::{GRPC_STATUS, GRPC_TIMEOUT, REQUEST_ID, RETRY_PUSHBACK, SERVED_BY, find_header},
-    load::hash,
+    stable_hash::hash,
 };
 use wardkeep_server::well_formed::{refuse, unbegun};
 

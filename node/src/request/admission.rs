@@ -6,7 +6,7 @@ use http::Response;
 use tokio::{task::yield_now, time::Instant};
 use tonic::{Status, body::Body};
 use tracing::Instrument as _;
-use wardkeep_proto::{Error, context, error::Code, headers::HEDGE, load::hash};
+use wardkeep_proto::{Error, context, error::Code, headers::HEDGE, stable_hash::hash};
 use wardkeep_server::well_formed::unbegun;
 
 use crate::{

@@ -3,12 +3,12 @@
 use std::{convert::Infallible, time::Duration};
 
 use tokio::time::{Instant, sleep};
+use wardkeep_process::containers::{Container, Engine, Health, Usage, same_run};
 
 use super::{
     checks::CHECK_INTERVAL,
-    copies::{Activity, Worker},
+    copies::{Activity, Endpoint},
 };
-use crate::process::containers::{Container, Engine, Health, Usage, same_run};
 
 /// The time between two measurements.
 const WINDOW: Duration = Duration::from_secs(5);
@@ -39,7 +39,7 @@ fn has_worked(container: &Container, before: Usage, after: Usage) -> bool {
 }
 
 /// Keeps the activity of a copy up to date. If the engine does not measure it, it counts as idle.
-pub(super) async fn watch(engine: &dyn Engine, container: &Container, worker: &Worker) -> Infallible {
+pub(super) async fn watch(engine: &dyn Engine, container: &Container, worker: &Endpoint) -> Infallible {
     let service = engine.service();
     let unhealthy = || {
         same_run(&service.borrow(), container).filter(|it| matches!(it.health, Health::Failing(_))).cloned()

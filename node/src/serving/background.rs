@@ -9,20 +9,18 @@ use tokio::{
     sync::{Notify, watch},
     time::{Instant, sleep},
 };
+use wardkeep_process::{LastWords, Started};
 use wardkeep_proto::v1::ExitKind;
 
 use super::{
-    copies::{Place, Worker},
+    copies::{Endpoint, Place},
     health::Event,
     run::{Launched, Orders, Run},
     upstream::{Address, Fault},
 };
-use crate::{
-    process::{LastWords, Started},
-    ward::{
-        Ended, Incarnation, StopOrder, Sweep,
-        process::{self, Begun},
-    },
+use crate::ward::{
+    Ended, Incarnation, StopOrder, Sweep,
+    process::{self, Begun},
 };
 
 /// A copy that has been ready for so long has started well. Large frameworks take some seconds to find an error in their imports.
@@ -35,7 +33,7 @@ struct BackgroundCopy {
     run: Arc<Run>,
     /// See [`Incarnation::for_copy`].
     own: Arc<Incarnation>,
-    worker: Arc<Worker>,
+    worker: Arc<Endpoint>,
     changed: Arc<Notify>,
 }
 
@@ -57,7 +55,7 @@ impl Run {
     ) -> Launched {
         let nowhere = self.upstream(Address::Unix(PathBuf::new()));
         let worker =
-            Worker::new(own.copy(), Place::Group(begun.group()), nowhere, origin, own.calls().clone());
+            Endpoint::new(own.copy(), Place::Group(begun.group()), nowhere, origin, own.calls().clone());
         if begun.is_ready() {
             worker.state().set_ready(Arc::default());
         }

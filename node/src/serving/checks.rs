@@ -8,11 +8,12 @@ use tokio::{
     task::spawn_blocking,
     time::{Instant, sleep, timeout},
 };
+use wardkeep_process::{Protocol, inspect, output, starvation::Starvation};
 use wardkeep_proto::endpoint::reachable;
 use wardkeep_server::upgrade::first_process::has_predecessor;
 
 use super::{
-    copies::{CallInProgress, Worker},
+    copies::{CallInProgress, Endpoint},
     frozen,
     health::{Event, Failure},
     offer,
@@ -20,10 +21,7 @@ use super::{
     size,
     upstream::{Address, Fault, Upstream},
 };
-use crate::{
-    process::{Protocol, inspect, output, starvation::Starvation},
-    ward::Incarnation,
-};
+use crate::ward::Incarnation;
 
 /// Pause between two checks of a container that is well and has no calls. Its engine says at once when it ends.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -52,7 +50,7 @@ const LAST_MOMENT: Duration = Duration::from_secs(1);
 pub(super) struct Checks {
     pub(super) run: Arc<Run>,
     pub(super) settings: offer::Settings,
-    pub(super) worker: Arc<Worker>,
+    pub(super) worker: Arc<Endpoint>,
     pub(super) changed: Arc<Notify>,
 }
 

@@ -8,27 +8,23 @@ use tokio::{
     sync::Notify,
     time::{Instant, sleep, timeout},
 };
+use wardkeep_process::{
+    LastWords, Protocol, Release, Started, Tail, Usage,
+    containers::{Change, Container, Engine, Health, Role, Service, State, same_run, short_id},
+    output,
+};
 use wardkeep_proto::v1::{ExitKind, OutputStream};
 
 use super::{
     activity,
     checks::{CHECK_INTERVAL, Checks},
-    copies::{Activity, Place, Worker},
+    copies::{Activity, Endpoint, Place},
     health::{self, Event},
     offer,
     run::{Orders, Run},
     upstream::{Address, Fault, Known},
 };
-use crate::{
-    error::NodeError,
-    outgoing::CopyCalls,
-    process::{
-        LastWords, Protocol, Release, Started, Tail, Usage,
-        containers::{Change, Container, Engine, Health, Role, Service, State, same_run, short_id},
-        output,
-    },
-    ward::Ended,
-};
+use crate::{error::NodeError, outgoing::CopyCalls, ward::Ended};
 
 /// Time between two measurements of memory and CPU. Each costs the engine some milliseconds. A trial needs one each second.
 const USAGE_INTERVAL: Duration = Duration::from_secs(15);
@@ -83,7 +79,7 @@ impl Run {
         let outgoing = CopyCalls::new(&self.incarnation.home.outgoing, self.incarnation.slot, number);
         let place = Place::Container(engine.clone(), container.clone());
         let address = Address::Container(engine.clone(), container.clone());
-        let worker = Worker::new(number, place, self.upstream(address), origin, outgoing);
+        let worker = Endpoint::new(number, place, self.upstream(address), origin, outgoing);
         if self.program.protocol == Protocol::None {
             worker.state().activity = Activity::Unknown;
         }
@@ -138,7 +134,7 @@ impl Observer {
     /// Returns when this run of the container has ended, or the copy has been told to leave and has finished its calls.
     pub(super) async fn run(&self, container: &Container, orders: Orders) -> Ended {
         let Checks { run, worker, changed, .. } = &self.checks;
-        self.engine.count_calls_in(&container.id, Arc::downgrade(&worker.outgoing));
+        self.engine.count_calls_in(&container.id, Arc::<CopyCalls>::downgrade(&worker.outgoing));
         let mut output = Box::pin(read_output(&*self.engine, container, self.checks.source(), &run.tail));
         let mut service = self.engine.service();
         let is_watched = run.program.protocol == Protocol::None;

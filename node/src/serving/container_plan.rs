@@ -2,7 +2,7 @@
 //!
 //! Compose says how many there are, and which are stopped. Only a deploy makes or removes one, and their number stays the same.
 
-use crate::process::containers::{Change, Container, Role, State};
+use wardkeep_process::containers::{Change, Container, Role, State};
 
 /// How soon a container that runs has to be restarted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

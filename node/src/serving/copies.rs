@@ -25,16 +25,21 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
+use wardkeep_balance::load::Occupancy;
 use wardkeep_proto::{
     affinity::{self, Affinity, BadSessions},
     duration,
-    load::Occupancy,
     sync::Mutex,
     v1,
 };
 use wardkeep_steward::Siblings;
 
 pub(super) use self::{lease::Lease, turns::Choice};
+use wardkeep_process::{
+    ProcessStats, Standings, Started, Usage,
+    containers::{Container, Engine, same_run},
+};
+
 use super::{
     avoidance::{Avoidance, Tests},
     health::{Event, Health},
@@ -45,10 +50,6 @@ use super::{
 use crate::{
     outgoing::CopyCalls,
     overload::{CallQueue, QueueSettings},
-    process::{
-        ProcessStats, Standings, Started, Usage,
-        containers::{Container, Engine, same_run},
-    },
     results::Window,
     ward::{CallProgress, Heartbeat},
 };
@@ -73,7 +74,7 @@ pub(super) enum Place {
 }
 
 /// One process, or one run of a container.
-pub(super) struct Worker {
+pub(super) struct Endpoint {
     /// Counts the ward's processes, from 1.
     pub(super) number: u64,
     pub(super) place: Place,
@@ -128,7 +129,7 @@ pub(super) struct State {
     /// Set while it does worse than the others.
     pub(super) avoidance: Option<Avoidance>,
     tests: Tests,
-    /// The [ID](Worker::id) of the copy that it has replaced. It gets the sessions of that one.
+    /// The [ID](Endpoint::id) of the copy that it has replaced. It gets the sessions of that one.
     pub(super) predecessor: Option<u32>,
     /// What a copy that gets no calls says about itself.
     pub(super) status: String,
@@ -192,7 +193,7 @@ impl State {
     }
 }
 
-impl Worker {
+impl Endpoint {
     /// Whether a copy that has closed a connection turns out to have ended. The kernel closes it a moment before that shows.
     pub(super) async fn ends_soon(&self) -> bool {
         let has_ended = || match &self.place {
@@ -292,7 +293,7 @@ impl Worker {
     }
 }
 
-impl fmt::Display for Worker {
+impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "copy {}", self.name())
     }
@@ -310,7 +311,7 @@ pub(crate) struct Totals {
 /// The copies that take calls.
 pub(crate) struct Copies {
     /// `None` while the ward is down.
-    ready: watch::Sender<Option<Vec<Arc<Worker>>>>,
+    ready: watch::Sender<Option<Vec<Arc<Endpoint>>>>,
     /// Locked while a copy is chosen, so that two calls do not take the same free worker.
     turn: Mutex<usize>,
     /// Set once workers have been declared. Its calls wait on through a restart.
@@ -326,7 +327,7 @@ pub(crate) struct Copies {
     origin: Instant,
     standings: Mutex<Standings>,
     /// All that may have calls: also candidates, and those that finish their last ones.
-    workers: Mutex<Vec<Weak<Worker>>>,
+    workers: Mutex<Vec<Weak<Endpoint>>>,
     /// Somebody has stopped all containers.
     pub(super) are_stopped: AtomicBool,
     pub(crate) pages: Mutex<Pages>,
@@ -376,7 +377,7 @@ impl Copies {
     }
 
     /// Sets who takes calls. After this, no other copy gets a new one.
-    pub(super) fn set(&self, ready: Option<Vec<Arc<Worker>>>) {
+    pub(super) fn set(&self, ready: Option<Vec<Arc<Endpoint>>>) {
         let standings = self.standings.lock();
         for worker in ready.iter().flatten() {
             worker.state().is_withheld = standings.withholds(&worker.started);
@@ -434,7 +435,7 @@ impl Copies {
     }
 
     /// The newest copy that takes calls.
-    pub(super) fn newest(&self) -> Option<Arc<Worker>> {
+    pub(super) fn newest(&self) -> Option<Arc<Endpoint>> {
         self.ready.borrow().as_ref()?.last().cloned()
     }
 
@@ -454,7 +455,7 @@ impl Copies {
 
     /// For a call that has `tried` all copies: whether it is worth going on, because they are being replaced.
     pub(super) async fn expects_other(&self, tried: &[u64]) -> bool {
-        let has_news = |ready: &Option<Vec<Arc<Worker>>>| {
+        let has_news = |ready: &Option<Vec<Arc<Endpoint>>>| {
             ready
                 .as_ref()
                 .is_none_or(|ready| ready.is_empty() || ready.iter().any(|it| !tried.contains(&it.number)))
@@ -482,7 +483,7 @@ impl Copies {
     }
 
     /// Notes a process that has been started.
-    pub(super) fn add(&self, worker: &Arc<Worker>) {
+    pub(super) fn add(&self, worker: &Arc<Endpoint>) {
         worker.release.store(self.standings.lock().number_of(&worker.started), Relaxed);
         let mut workers = self.workers.lock();
         workers.retain(|worker| worker.strong_count() > 0);
@@ -497,7 +498,7 @@ impl Copies {
         max_rate: f64,
         span: Duration,
     ) -> Vec<v1::CallResults> {
-        let describe = |worker: &Arc<Worker>| {
+        let describe = |worker: &Arc<Endpoint>| {
             let mut state = worker.state();
             let (name, avoided) = (worker.name(), state.avoidance.is_some());
             let unanswered_for = worker.outgoing.unanswered_for(state.fair_time()).map(duration);
@@ -526,7 +527,7 @@ impl Copies {
 
     /// The calls of each copy so far.
     pub(crate) fn totals(&self, stats: &ProcessStats) -> Vec<Totals> {
-        let of = |worker: &Arc<Worker>| {
+        let of = |worker: &Arc<Endpoint>| {
             let calls = worker.state().total_calls;
             Totals {
                 number: worker.number,

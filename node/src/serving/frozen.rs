@@ -12,14 +12,14 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::{task::spawn_blocking, time::sleep};
+use wardkeep_process::{ProcessStats, containers::same_run, has_stopped_process};
 use wardkeep_server::upgrade::first_process::has_predecessor;
 
 use super::{
-    copies::{Place, Worker},
+    copies::{Endpoint, Place},
     health::Event,
     upstream::Fault,
 };
-use crate::process::{ProcessStats, containers::same_run, has_stopped_process};
 
 const FROZEN_AFTER: Duration = Duration::from_secs(10);
 
@@ -33,7 +33,7 @@ const STEP: Duration = Duration::from_millis(500);
 
 /// Returns when the copy is frozen, and `is_wanted` says that it is to be replaced then. Returns how long it had to be.
 /// One that has work gets the time to `drain` on top of that.
-pub(super) async fn watch(worker: &Worker, drain: Duration, is_wanted: impl Fn() -> bool) -> Duration {
+pub(super) async fn watch(worker: &Endpoint, drain: Duration, is_wanted: impl Fn() -> bool) -> Duration {
     loop {
         sleep(STEP).await;
         let is_silent = {
@@ -52,7 +52,7 @@ pub(super) async fn watch(worker: &Worker, drain: Duration, is_wanted: impl Fn()
 }
 
 /// Returns when a stream has waited long enough for a copy that is given up. One that may not be repeated waits as long as behind nginx.
-pub(super) async fn until_stream_is_lost(worker: Arc<Worker>, may_repeat: bool) {
+pub(super) async fn until_stream_is_lost(worker: Arc<Endpoint>, may_repeat: bool) {
     loop {
         while !worker.state().health.is_given_up() {
             worker.stopped.notified().await;
@@ -72,14 +72,14 @@ fn is_silence(fault: &Fault) -> bool {
 }
 
 /// Returns when the copy answers a new connection, if only by refusing it.
-pub(super) async fn answers(worker: &Worker) {
+pub(super) async fn answers(worker: &Endpoint) {
     while worker.upstream.handshake().await.is_err_and(|fault| is_silence(&fault)) {
         sleep(STEP).await;
     }
 }
 
 /// Whether callers wait for a copy that a signal has stopped.
-pub(super) fn is_stopped_with_calls(worker: &Worker) -> bool {
+pub(super) fn is_stopped_with_calls(worker: &Endpoint) -> bool {
     if worker.state().calls.is_empty() {
         return false;
     }
@@ -92,7 +92,7 @@ pub(super) fn is_stopped_with_calls(worker: &Worker) -> bool {
 }
 
 /// The processor time of a copy, if it does not run now, and whether a signal has stopped it.
-async fn cpu_at_rest(worker: &Worker) -> Option<(Option<Duration>, bool)> {
+async fn cpu_at_rest(worker: &Endpoint) -> Option<(Option<Duration>, bool)> {
     match &worker.place {
         &Place::Group(group) => {
             let stats = spawn_blocking(ProcessStats::take).await.ok()?.ok()?;
@@ -107,7 +107,7 @@ async fn cpu_at_rest(worker: &Worker) -> Option<(Option<Duration>, bool)> {
 }
 
 /// Returns when the processes of the copy have not run for too long. Returns that limit.
-async fn rests(worker: &Worker, drain: Duration, is_wanted: impl Fn() -> bool) -> Duration {
+async fn rests(worker: &Endpoint, drain: Duration, is_wanted: impl Fn() -> bool) -> Duration {
     // Counted in steps, so that time in which the node itself was frozen is left out.
     let (mut before, mut lasted) = (None, Duration::ZERO);
     loop {

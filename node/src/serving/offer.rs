@@ -9,17 +9,15 @@ use tonic_health::pb::{
     HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient,
 };
 use tower::{service_fn, util::BoxCloneSyncService};
+use wardkeep_process::{Describe, Program, Serve, handover::OfferState, is_service_name};
 use wardkeep_proto::{
     checked::Checked, descriptors::Methods, patterns::ANY_SERVICE, protocol, reflection::Reflection,
 };
-use wardkeep_server::{accepting_compressed, upstream::Unwell};
+use wardkeep_server::accepting_compressed;
+use wardkeep_transport::upstream::Unwell;
 
 use super::upstream::{Address, Fault, Upstream};
-use crate::{
-    handover::OfferState,
-    process::{Describe, Program, Serve, is_service_name},
-    ward::Route,
-};
+use crate::ward::Route;
 
 /// Most services of a ward. A supervisor accepts no more.
 const MAX_SERVICES: usize = 128;
@@ -122,7 +120,7 @@ impl Settings {
 
 /// Like [`ask`], for a process of an HTTP ward. Its probe has the first of the ward's `hosts`.
 pub(super) async fn ask_http(
-    upstream: &wardkeep_server::upstream::Upstream,
+    upstream: &wardkeep_transport::upstream::Upstream,
     route: &Route,
     known: Option<Arc<Offer>>,
 ) -> Result<Arc<Offer>, Fault> {

@@ -9,9 +9,9 @@ use http::{HeaderMap, Method, header::HOST, uri::PathAndQuery};
 use wardkeep_proto::{
     affinity::Affinity,
     headers::CALLER,
-    load::hash,
     prefix,
     protocol::http::{assets::top_folder, message::HttpRequest, routes::fold},
+    stable_hash::hash,
 };
 
 /// A deploy asks both releases for each of them, which takes a few seconds.

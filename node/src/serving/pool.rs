@@ -45,8 +45,10 @@ pub(crate) use self::{
     problems::SLOW_START,
     trial::{Candidate, Control, Progress},
 };
+use wardkeep_process::{Protocol, handover::PoolState};
+
 use super::{
-    copies::{Copies, Worker},
+    copies::{Copies, Endpoint},
     forward::Forward,
     offer::Offer,
     plan::Stage,
@@ -54,11 +56,7 @@ use super::{
     results,
     run::{LAST_CALLS, Launch, Leave, Run},
 };
-use crate::{
-    handover::PoolState,
-    process::Protocol,
-    ward::{Ended, Handler, ServiceDescription, WardEvent, open_route},
-};
+use crate::ward::{Ended, Handler, ServiceDescription, WardEvent, open_route};
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -177,7 +175,7 @@ enum Phase {
 
 /// A copy, as its pool sees it.
 struct Member {
-    worker: Arc<Worker>,
+    worker: Arc<Endpoint>,
     incarnation: u64,
     stage: Stage,
     /// When it became ready, and what it offers.
@@ -617,7 +615,7 @@ impl Pool {
     }
 
     /// A copy has outlasted its grace, or has failed in it. If the incarnation ends with it, that end says so.
-    fn report_unclean_stop(&mut self, worker: &Worker, error: wardkeep_proto::Error) {
+    fn report_unclean_stop(&mut self, worker: &Endpoint, error: wardkeep_proto::Error) {
         if let Some(end) = &mut self.end {
             end.unclean_stop = Some(error);
             return;

@@ -15,11 +15,18 @@ use tokio::{
     sync::{Notify, watch},
     time::{Instant, sleep},
 };
+use wardkeep_process::{
+    Group, Kept, LastWords, Listen, Program, Release, Socket, StartError, Started,
+    child::Child,
+    confine,
+    handover::{CopyState, millis_ago},
+    inspect, oom_score, output,
+};
 use wardkeep_server::upgrade::files;
 
 use super::{
     checks::{Checks, POLL_INTERVAL},
-    copies::{Place, Worker},
+    copies::{Endpoint, Place},
     health::Event,
     offer,
     run::{Launched, Orders, Run},
@@ -27,12 +34,7 @@ use super::{
     upstream::{Address, Fault},
 };
 use crate::{
-    handover::{CopyState, millis_ago},
     outgoing::CopyCalls,
-    process::{
-        Group, Kept, LastWords, Listen, Program, Release, Socket, StartError, Started, child::Child, confine,
-        inspect, oom_score, output,
-    },
     ward::{
         Ended,
         process::{Begun, Running},
@@ -126,7 +128,7 @@ impl Run {
         let (child, group, way_out) =
             started.map_err(|error| self.failure().start_failed(StartError::new(&program, error)))?;
         let id = group.id().as_raw();
-        let worker = Worker::new(number, Place::Group(id), self.upstream(address), origin, outgoing);
+        let worker = Endpoint::new(number, Place::Group(id), self.upstream(address), origin, outgoing);
         let copy =
             Process { checks: Checks { run: self, settings, worker: worker.clone(), changed }, group: id };
         Ok((worker, copy.run(child, group, orders).inspect(|_| drop((reservation, way_out))).boxed()))
@@ -160,7 +162,7 @@ impl Run {
         let id = state.process.pid;
         let outgoing = CopyCalls::new(&self.incarnation.home.outgoing, self.incarnation.slot, state.number);
         let (child, group, way_out) = self.incarnation.adopt_process(&program, &outgoing, state.process);
-        let worker = Worker::new(state.number, Place::Group(id), self.upstream(address), origin, outgoing);
+        let worker = Endpoint::new(state.number, Place::Group(id), self.upstream(address), origin, outgoing);
         if let Some(offer) = state.offer {
             worker.upstream.http.iter().for_each(|http| http.assume_loaded());
             let mut known = worker.state();

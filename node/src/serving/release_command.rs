@@ -8,20 +8,18 @@ use tokio::{
     sync::watch,
     time::{sleep, timeout},
 };
+use wardkeep_process::{
+    Release, StartError,
+    child::Child,
+    containers::{Change, Container, Engine, Service},
+    output::{self, Source},
+};
 
 use super::{
     container::{LAST_NEWS, read_output},
     run::Run,
 };
-use crate::{
-    process::{
-        Release, StartError,
-        child::Child,
-        containers::{Change, Container, Engine, Service},
-        output::{self, Source},
-    },
-    ward::process::{FailureReport, Running},
-};
+use crate::ward::process::{FailureReport, Running};
 
 /// How far a command is.
 #[derive(Clone, Default)]

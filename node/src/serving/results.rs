@@ -6,7 +6,7 @@ use wardkeep_steward::{Siblings, Standing};
 
 use super::{
     avoidance::Avoidance,
-    copies::{Copies, Worker},
+    copies::{Copies, Endpoint},
 };
 use crate::ward::rules::Rules;
 
@@ -20,7 +20,7 @@ pub(super) struct Verdict {
 }
 
 /// Judges the copies.
-pub(super) fn judge(copies: &Copies, ready: &[&Worker], rules: &Rules, observes: bool) -> Verdict {
+pub(super) fn judge(copies: &Copies, ready: &[&Endpoint], rules: &Rules, observes: bool) -> Verdict {
     let (now, mut verdict) = (copies.now(), Verdict::default());
     let siblings: &mut Siblings<u64> = &mut copies.siblings.lock();
     siblings.tolerate(rules.max_failure_rate);

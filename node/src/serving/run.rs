@@ -7,18 +7,20 @@ use tokio::{
     sync::{Notify, watch},
     time::Instant,
 };
+use wardkeep_process::{
+    Kept, LastReady, LastWords, Probe, Program, Protocol, Serve, Tail, containers::Container,
+    handover::CopyState,
+};
 use wardkeep_proto::v1::ExitKind;
-use wardkeep_server::upstream::Settings as HttpSettings;
 use wardkeep_steward::WardSpec;
+use wardkeep_transport::upstream::Settings as HttpSettings;
 
 use super::{
-    copies::Worker,
+    copies::Endpoint,
     upstream::{Address, Known, Upstream},
 };
 use crate::{
     error::NodeError,
-    handover::CopyState,
-    process::{Kept, LastReady, LastWords, Probe, Program, Protocol, Serve, Tail, containers::Container},
     ward::{Ended, Incarnation, Route, process::FailureReport},
 };
 
@@ -72,7 +74,7 @@ pub(super) enum Launch {
 }
 
 /// A copy, and the future that runs it to its end.
-pub(super) type Launched = (Arc<Worker>, BoxFuture<'static, Ended>);
+pub(super) type Launched = (Arc<Endpoint>, BoxFuture<'static, Ended>);
 
 impl Run {
     /// Why a copy has to be replaced, if it has to.

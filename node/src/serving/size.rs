@@ -2,15 +2,17 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use nix::sys::resource::{UsageWho, getrusage};
-use nix::sys::time::TimeValLike as _;
+use nix::sys::{
+    resource::{UsageWho, getrusage},
+    time::TimeValLike as _,
+};
 use tokio::{
     task::spawn_blocking,
     time::{Instant, sleep, timeout},
 };
+use wardkeep_process::{machine::Machine, size::Size};
 
-use super::copies::Worker;
-use crate::{machine::Machine, process::size::Size};
+use super::copies::Endpoint;
 
 /// For so long after it is ready, a copy may still be growing: the first worker of a server answers while the others load.
 pub(super) const NEW_FOR: Duration = Duration::from_secs(10);
@@ -30,7 +32,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 const LONGEST_DELAY: Duration = Duration::from_secs(1);
 
 /// Call it just before a copy counts as ready, because the next start may be decided at once.
-pub(super) async fn note_when_ready(worker: &Worker) {
+pub(super) async fn note_when_ready(worker: &Endpoint) {
     let Some(group) = worker.group() else { return };
     if let Ok(Ok(size)) = timeout(LONGEST_DELAY, spawn_blocking(move || Size::of(group))).await {
         let known = &mut worker.state().size;
@@ -39,7 +41,7 @@ pub(super) async fn note_when_ready(worker: &Worker) {
     }
 }
 
-pub(super) async fn follow(worker: &Worker, group: i32, machine: &Machine) -> Infallible {
+pub(super) async fn follow(worker: &Endpoint, group: i32, machine: &Machine) -> Infallible {
     let mut ready_at = worker.state().offer.is_some().then_some(worker.started.at);
     let mut pids = Vec::new();
     let mut kills = machine.kills();

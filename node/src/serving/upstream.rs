@@ -24,6 +24,7 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 use tonic::body::Body;
+use wardkeep_process::containers::{Container, Engine, connect_tcp};
 use wardkeep_proto::{
     batched_writes::BatchedWrites,
     endpoint,
@@ -33,9 +34,7 @@ use wardkeep_proto::{
     tls::Io,
 };
 use wardkeep_server::open_files::{is_shortage, spare_reserve};
-use wardkeep_server::upstream::{self as http_upstream, Failure};
-
-use crate::process::containers::{Container, Engine, connect_tcp};
+use wardkeep_transport::upstream::{self as http_upstream, Failure};
 
 /// Most connections of a runtime. Another one is opened while all streams of the others are in use.
 const MAX_CONNECTIONS: usize = 64;

@@ -7,7 +7,9 @@ use http::{Request, header::HOST, request::Parts};
 use http_body_util::{BodyExt as _, Full};
 use tokio::{sync::oneshot, time::timeout};
 use tonic::body::Body;
-use wardkeep_proto::{context::format_timeout, headers, load::hash, protocol::http::message::HttpRequest};
+use wardkeep_proto::{
+    context::format_timeout, headers, protocol::http::message::HttpRequest, stable_hash::hash,
+};
 use wardkeep_server::boxed_service::BoxedService;
 
 use super::{

@@ -5,6 +5,7 @@ use std::{fs, sync::Arc};
 use futures_util::future::BoxFuture;
 use http::{Request, Response};
 use tonic::{Status, body::Body, transport::Channel};
+use wardkeep_process::state_dir::{StateDir, StateFile, digest};
 use wardkeep_proto::{
     Error,
     endpoint::{address, endpoint, tls_endpoint},
@@ -15,10 +16,7 @@ use wardkeep_proto::{
 };
 use wardkeep_server::boxed_service::{BoxedService, Serve};
 
-use crate::{
-    error::NodeError,
-    state_dir::{StateDir, StateFile, digest},
-};
+use crate::error::NodeError;
 
 /// Makes a node a candidate, unless it is empty or 0.
 pub(crate) const VARIABLE: &str = "WARDKEEP_TRIAL";

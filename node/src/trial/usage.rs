@@ -10,13 +10,11 @@ use tokio::{
     task::spawn_blocking,
     time::{Instant, MissedTickBehavior, interval},
 };
+use wardkeep_process::ProcessStats;
 use wardkeep_proto::{duration, v1};
 
 use super::{Mode, Tap};
-use crate::{
-    process::ProcessStats,
-    serving::{Copies, Totals},
-};
+use crate::serving::{Copies, Totals};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 

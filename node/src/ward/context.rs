@@ -15,6 +15,7 @@ use std::{
 
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
+use wardkeep_process::{Program, ProgramOutput, subprocess};
 use wardkeep_proto::{
     Error,
     attempt::AttemptOptions,
@@ -29,7 +30,6 @@ use crate::{
     error::NodeError,
     outgoing::CopyCalls,
     overload::{CallPermit, Tenant},
-    process::{Program, ProgramOutput, subprocess},
     stall::Code,
     ward::{Incarnation, WorkGuard},
 };
@@ -240,7 +240,8 @@ impl WardContext {
     pub async fn run(&self, program: &Program) -> Result<ProgramOutput, Error> {
         self.preempt_point()?;
         let attempt = self.call.as_ref().and_then(|call| call.attempt.clone());
-        subprocess::run(program, &self.incarnation.home.guard, attempt, self.cancelled(), drop).await
+        let worked = move |time| attempt.iter().for_each(|attempt| attempt.worked(time));
+        subprocess::run(program, &self.incarnation.home.guard, worked, self.cancelled(), drop).await
     }
 
     /// Whether your code should stop: the context was cancelled, or the call's deadline has passed.
@@ -277,7 +278,7 @@ impl WardContext {
     /// polled, the pulses stop, so the node still notices.
     ///
     /// ```
-    /// # use wardkeep_node::WardContext;
+    /// # use crate::WardContext;
     /// # async fn store(_: String) -> Result<(), wardkeep_proto::Error> { Ok(()) }
     /// use tokio::sync::mpsc::Receiver;
     ///
@@ -303,7 +304,7 @@ impl WardContext {
     /// Sleeps. The ward counts as pulsing meanwhile. Returns early if the context is cancelled.
     ///
     /// ```
-    /// # use {std::time::Duration, wardkeep_node::WardContext};
+    /// # use {std::time::Duration, crate::WardContext};
     /// # async fn sweep() -> Result<(), wardkeep_proto::Error> { Ok(()) }
     /// async fn upkeep(context: WardContext) -> Result<(), wardkeep_proto::Error> {
     ///     while !context.is_cancelled() {
@@ -323,7 +324,7 @@ impl WardContext {
     /// service wards each call is a unit of work already.
     ///
     /// ```
-    /// # use wardkeep_node::WardContext;
+    /// # use crate::WardContext;
     /// # async fn fetch() -> Result<(), wardkeep_proto::Error> { Ok(()) }
     /// async fn poll(context: WardContext) -> Result<(), wardkeep_proto::Error> {
     ///     while !context.is_cancelled() {

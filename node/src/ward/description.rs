@@ -5,13 +5,13 @@ use std::{fmt, sync::Arc, time::Duration};
 use bytes::Bytes;
 use tonic::{body::Body, server::NamedService};
 use tower::{BoxError, Service};
+use wardkeep_process::{Program, Serve};
 use wardkeep_proto::{Error, descriptors::Methods, protocol::http::hosts, v1};
 use wardkeep_server::wire;
 use wardkeep_steward::{Restart, WardSpec};
 
 use crate::{
     overload::Priority,
-    process::{Program, Serve},
     serving::Offer,
     ward::{
         CacheLimits, Concurrency, OnPanic, Route, ServiceDescription, ServiceFactory, WardContext,
@@ -337,7 +337,7 @@ macro_rules! common_settings {
             /// 30 s.
             ///
             /// ```
-            /// # fn example(api: wardkeep_node::ServiceWard) {
+            /// # fn example(api: crate::ServiceWard) {
             /// let api = api.after(["db", "migrate"]);
             /// # }
             /// ```
@@ -485,7 +485,7 @@ impl ServiceWard {
     /// On a node without TLS, only root and the node's own user may call a ward that has rules.
     ///
     /// ```
-    /// # fn example(orders: wardkeep_node::ServiceWard) {
+    /// # fn example(orders: crate::ServiceWard) {
     /// let orders = orders.allow(["client/web-*", "operator/*"]).allow_method("Refund", ["client/billing"]);
     /// # }
     /// ```

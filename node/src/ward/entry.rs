@@ -8,13 +8,13 @@ use std::{
 
 use chrono::{DateTime, Utc};
 use tokio::{sync::watch, time::Instant};
+use wardkeep_process::{Kept, Releases, Tail, Usage, output_files::OutputFiles};
 use wardkeep_proto::{Error, duration, timestamp, v1};
 use wardkeep_server::wire;
 use wardkeep_steward::{Phase, Retry, WardReport};
 
 use crate::{
     error::NodeError,
-    process::{Kept, Releases, Tail, Usage, output_files::OutputFiles},
     serving::{Offer, PoolHandle, Run},
     ward::{Incarnation, Route, Sweep, Ward, Work, task},
 };

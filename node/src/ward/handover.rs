@@ -6,13 +6,15 @@ use chrono::Utc;
 use futures_util::FutureExt as _;
 use prost::Message as _;
 use tokio::{sync::oneshot, time::timeout};
+use wardkeep_process::{
+    Release,
+    handover::{PoolState, ProcessState, WardState, millis, millis_ago},
+};
 use wardkeep_proto::date;
 use wardkeep_server::wire;
 use wardkeep_steward::Phase;
 
 use crate::{
-    handover::{PoolState, ProcessState, WardState, millis, millis_ago},
-    process::Release,
     serving::{self, Inherited, Offer, Order},
     ward::{
         Control, HostedWard, Incarnation, NextTry, WardTable, Work,

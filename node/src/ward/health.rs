@@ -6,11 +6,9 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::sleep;
+use wardkeep_process::{Probe, ProbeFailure, Prober, Program};
 
-use crate::{
-    process::{Probe, ProbeFailure, Prober, Program},
-    ward::{Incarnation, time_text},
-};
+use crate::ward::{Incarnation, time_text};
 
 /// Longest time between two probes until the program is ready.
 const MAX_INTERVAL_AT_START: Duration = Duration::from_millis(200);

@@ -27,6 +27,10 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::body::Body;
+use wardkeep_process::{
+    Group, Guard, PROXY_VARIABLE, Program, child::Child, handover::ProcessState, inspect::INSPECTION_TIME,
+    machine::Machine,
+};
 use wardkeep_proto::{
     Error,
     context::ServedBy,
@@ -41,14 +45,11 @@ use wardkeep_server::{error_buffer::ErrorBuffer, peer::Peer, well_formed::Place}
 use crate::{
     error::NodeError,
     fatal_requests::{FatalRequests, call_file::Run},
-    handover::ProcessState,
-    machine::Machine,
     outgoing::{
         CopyCalls, Registry,
-        way_out::{self, Owner, Port, WayOut},
+        way_out::{Owner, Port, WayOut},
     },
     overload::{ConfiguredLimits, turns::Turns},
-    process::{Group, Guard, Program, child::Child, inspect::INSPECTION_TIME},
     serving::Offer,
     stall::{Code, Tracked, Tracker},
     utilisation::Utilisation,
@@ -415,7 +416,7 @@ impl Incarnation {
         // Earlier kills are not about this process.
         self.home.machine.kills();
         let port = self.open_way_out(program, calls, None);
-        command.envs(port.as_ref().map(|port| (way_out::VARIABLE, port.address.to_string())));
+        command.envs(port.as_ref().map(|port| (PROXY_VARIABLE, port.address.to_string())));
         let (child, group) = Child::start(&self.home.guard, self.slot, command)?;
         child.state.lock().socket = socket;
         child.state.lock().way_out = port.as_ref().map(|port| port.listener);
@@ -447,7 +448,7 @@ impl Incarnation {
         let opened = self.home.way_out.get()?.open(owner, inherited, &self.home.runtime);
         opened
             .inspect_err(
-                |error| tracing::warn!(ward = %self.ward, "it starts without {}: {error}", way_out::VARIABLE),
+                |error| tracing::warn!(ward = %self.ward, "it starts without {}: {error}", PROXY_VARIABLE),
             )
             .ok()
     }

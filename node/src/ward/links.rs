@@ -2,12 +2,12 @@
 
 use std::{path::PathBuf, sync::Arc};
 
+use wardkeep_process::{LinkTargets, Program, Release};
 use wardkeep_proto::v1;
 use wardkeep_server::deploys::releases::MAX_LINKS;
 
 use crate::{
     one_off,
-    process::{LinkTargets, Program, Release},
     ward::{HostedWard, WardTable},
 };
 

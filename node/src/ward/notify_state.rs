@@ -3,11 +3,9 @@
 use std::sync::Arc;
 
 use chrono::Utc;
+use wardkeep_process::{Message, Program};
 
-use crate::{
-    process::{Message, Program},
-    ward::Incarnation,
-};
+use crate::ward::Incarnation;
 
 /// What a program has reported so far. See the [module](self).
 pub(crate) struct NotifyState<'a> {

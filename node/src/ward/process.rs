@@ -14,18 +14,17 @@ use std::{
 use futures_util::{FutureExt as _, future::FusedFuture};
 use nix::sys::signal::Signal;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+use wardkeep_process::{
+    Group, LastWords, Message, Program, Socket, StartError, Tail, child::Child, group_emptied,
+    handover::ProcessState, inspect, oom_score, output, strays::Strays,
+};
 use wardkeep_proto::{Error, text::clean, v1};
 use wardkeep_server::upgrade;
 use wardkeep_steward::{Restart, WardSpec};
 
 use crate::{
     error::NodeError,
-    handover::ProcessState,
     outgoing::way_out::Port,
-    process::{
-        Group, LastWords, Message, Program, Socket, StartError, Tail, child::Child, group_emptied, inspect,
-        oom_score, output, strays::Strays,
-    },
     ward::{Ended, Incarnation, NotifyState, StopOrder, StopSignal, health, stop_order},
 };
 

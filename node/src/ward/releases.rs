@@ -2,12 +2,10 @@
 
 use std::sync::Arc;
 
+use wardkeep_process::{LastReady, Program, Release, Releases, Started};
 use wardkeep_proto::v1;
 
-use crate::{
-    process::{LastReady, Program, Release, Releases, Started},
-    ward::{HostedWard, Ward, WardTable},
-};
+use crate::ward::{HostedWard, Ward, WardTable};
 
 impl HostedWard {
     /// How each ready copy was started.

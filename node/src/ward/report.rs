@@ -3,13 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use chrono::Utc;
+use wardkeep_process::ProcessStats;
 use wardkeep_proto::{duration, v1};
 use wardkeep_steward::{Beats, WardReport};
 
-use crate::{
-    process::ProcessStats,
-    ward::{HostedWard, WardTable},
-};
+use crate::ward::{HostedWard, WardTable};
 
 /// Most methods and copies whose results are in one message. Further wards have only their totals.
 const MAX_ROWS: usize = 2_048;

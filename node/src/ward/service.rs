@@ -19,6 +19,7 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use http::{Request, Response};
 use tokio::time::timeout;
 use tonic::body::Body;
+use wardkeep_process::Serve;
 use wardkeep_proto::{
     descriptors::{Method, Methods},
     patterns,
@@ -32,7 +33,6 @@ use crate::{
     allow::AllowList,
     error::NodeError,
     overload::{CallQueue, Limit, Priority, QueueSettings, Refusal},
-    process::Serve,
     results::Results,
     serving::Copies,
     ward::{

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use chrono::Utc;
 use tokio::sync::watch;
+use wardkeep_process::Release;
 use wardkeep_proto::{Error, v1};
 use wardkeep_server::panics::Contained;
 use wardkeep_steward::Phase;
 
-use crate::process::Release;
-use crate::serving::{self, Order};
-use crate::ward::{
-    Control, Ended, Incarnation, StopSignal, Sweep, WardEvent, WardTable, Work, process, service,
+use crate::{
+    serving::{self, Order},
+    ward::{Control, Ended, Incarnation, StopSignal, Sweep, WardEvent, WardTable, Work, process, service},
 };
 
 impl WardTable {

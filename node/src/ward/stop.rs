@@ -2,11 +2,11 @@
 
 use std::{sync::atomic::Ordering::SeqCst, time::Duration};
 
+use wardkeep_process::HowToStop;
 use wardkeep_proto::Error;
 use wardkeep_steward::{GroupSpec, Phase, Retry};
 
 use crate::{
-    process::HowToStop,
     reexec::Held,
     serving::Order,
     ward::{Control, HostedWard, NextTry, StopOrder, WardTable, rules, task},

@@ -10,6 +10,7 @@ use std::{
 };
 
 use tokio::{runtime::Handle, sync::mpsc::UnboundedReceiver, task::JoinSet};
+use wardkeep_process::{Tail, state_dir::StateDir};
 use wardkeep_proto::{Error, v1};
 use wardkeep_server::error_buffer::ErrorBuffer;
 use wardkeep_steward::GroupSpec;
@@ -18,9 +19,7 @@ use crate::{
     error::NodeError,
     kept::Kept,
     overload::ConfiguredLimits,
-    process::Tail,
     serving::{Offer, Order},
-    state_dir::StateDir,
     ward::{Ended, Home, HostedWard, Incarnation, Route, Ward, WardEvent, Work, rules},
 };
 

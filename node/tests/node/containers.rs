@@ -4,7 +4,7 @@ use std::{
     future::pending,
     net::SocketAddr,
     sync::{
-        Arc, Mutex, Weak,
+        Arc, Mutex,
         atomic::{AtomicBool, Ordering::SeqCst},
     },
     time::Duration,
@@ -22,8 +22,7 @@ use tokio::{
 use wardkeep_kit::{LocalNode, until, within};
 use wardkeep_node::{
     Node, NodeHandle, Program, Protocol, Serve, Ward,
-    containers::{Change, Container, Engine, Health, Service, State, Usage},
-    outgoing::CopyCalls,
+    containers::{CallCounter, Change, Container, Engine, Health, Service, State, Usage},
 };
 use wardkeep_proto::v1::Copies;
 
@@ -72,7 +71,7 @@ impl Engine for Fake {
         async { None }.boxed()
     }
 
-    fn count_calls_in(&self, _: &str, _: Weak<CopyCalls>) {}
+    fn count_calls_in(&self, _: &str, _: CallCounter) {}
 }
 
 async fn until_copies(node: &NodeHandle, are: impl Fn(&Copies) -> bool) {

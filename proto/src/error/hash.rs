@@ -13,7 +13,7 @@ pub const GROUP_HASH_VERSION: &str = "g1";
 pub const EXACT_HASH_VERSION: &str = "e1";
 
 /// Our files and folders that have moved, and where they were. Their errors keep their groups. The first match counts.
-const MOVED: [(&str, &str); 10] = [
+const MOVED: [(&str, &str); 12] = [
     ("node/src/serving/forward/faults.rs", "node/src/serving/forward.rs"),
     ("node/src/serving/forward/http.rs", "node/src/serving/forward/envelope.rs"),
     ("wardkeep-config/src/", "supervisor/src/config/"),
@@ -21,13 +21,16 @@ const MOVED: [(&str, &str); 10] = [
     ("wardkeep-console/src/", "supervisor/src/console/"),
     ("wardkeep-containers/src/", "supervisor/src/compose/"),
     ("wardkeep-daemon/src/", "supervisor/src/"),
+    ("wardkeep-process/src/", "node/src/process/"),
     ("wardkeep-proxy/src/lib.rs", "supervisor/src/proxy/mod.rs"),
     ("wardkeep-proxy/src/", "supervisor/src/proxy/"),
     ("wardkeep-report/src/", "supervisor/src/report/"),
+    ("wardkeep-transport/src/", "client/src/"),
 ];
 
 /// Users have crates with these names, too. So in a site, ours keep the prefix `wardkeep-`.
-const COMMON_NAMES: [&str; 6] = ["config", "console", "containers", "daemon", "proxy", "report"];
+const COMMON_NAMES: [&str; 9] =
+    ["balance", "config", "console", "containers", "daemon", "process", "proxy", "report", "transport"];
 
 /// The hash by which errors are grouped. The same failure has the same hash in any build and on any machine.
 /// It is `g1-` and the first 16 hex digits of SHA-256 over the domain, the reason and the logical site where

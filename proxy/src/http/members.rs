@@ -10,7 +10,7 @@ use wardkeep_client::{HttpServer, Member, NotReady, ReplicatedBuilder};
 use wardkeep_config::proxy::ProxyFile;
 use wardkeep_node::WorkerQueue;
 use wardkeep_proto::protocol::http::{hosts, message::HttpRequest, service, ward_of};
-use wardkeep_server::upstream::{
+use wardkeep_transport::upstream::{
     self, Connect, Failure, PROBE_IS_REDIRECTED, Settings, Unwell, Upstream, parse_probe,
 };
 

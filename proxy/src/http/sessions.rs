@@ -3,8 +3,8 @@
 //! The [`Home`] of a session is in a cookie of ours. If the session is named by a header or by the program's own cookie, it is in
 //! a table instead. The channel and the node do the routing.
 //!
-//! The home travels as `proto/src/affinity.rs` says. `client/src/balance/affinity.rs` puts its member first, and
-//! `client/src/call/race/failure.rs` keeps the request there. `node/src/serving/copies/choice.rs` picks its copy.
+//! The home travels as `proto/src/affinity.rs` says. `balance/src/endpoint/affinity.rs` puts its member first, and
+//! `balance/src/race/failure.rs` keeps the request there. `node/src/serving/copies/choice.rs` picks its copy.
 
 use std::sync::Arc;
 
@@ -13,8 +13,8 @@ use wardkeep_config::proxy::{COOKIE, ProxyFile};
 use wardkeep_proto::{
     affinity::{self, Affinity, Home},
     headers::AFFINITY,
-    load::hash,
     protocol::http::message::HttpReply,
+    stable_hash::hash,
     sync::Mutex,
 };
 

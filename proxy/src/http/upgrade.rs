@@ -9,10 +9,8 @@ use http_body_util::BodyExt as _;
 use tokio::{io::AsyncReadExt as _, sync::oneshot, time::sleep};
 use tonic::{Status, body::Body};
 use wardkeep_proto::{protocol::http::message::later, tls::Io};
-use wardkeep_server::{
-    http1::Upgrade,
-    tunnel::{self, Received},
-};
+use wardkeep_server::http1::Upgrade;
+use wardkeep_transport::tunnel::{self, Received};
 
 use crate::requests::Recording;
 

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use wardkeep_proto::{duration, load::hash, v1};
+use wardkeep_proto::{duration, stable_hash::hash, v1};
 
 /// Requests are counted in so many slices of this length.
 const SLICE: Duration = Duration::from_secs(5);

@@ -3,7 +3,7 @@
 //! A [`Recording`] follows one request, and leaves a [`Record`]. [`log_line`] makes a line of that, and [`log_file`] writes it.
 //! [`page`] serves records to the command if there is no supervisor, and [`losses`] tells `status` what callers lose.
 //!
-//! `client/src/call/attempts/record.rs` gives a record its attempts, and `node/src/attempts/records.rs` knows their
+//! `transport/src/call/attempts/record.rs` gives a record its attempts, and `node/src/attempts/records.rs` knows their
 //! copies. `daemon/src/api/requests.rs` asks both proxies and nodes, and joins their answers.
 
 mod log_file;

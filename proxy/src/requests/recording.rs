@@ -10,7 +10,6 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName, Request, Response, StatusCode, Uri};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use tonic::{Status, body::Body, transport::server::TcpConnectInfo};
-use wardkeep_client::records::{RecordCall, SentCall};
 use wardkeep_proto::{
     Error,
     error::{Code, ERROR_ID_KEY, read_headers},
@@ -22,7 +21,8 @@ use wardkeep_proto::{
     tls::Caller,
     v1::{AttemptEnding, AttemptReason},
 };
-use wardkeep_server::{access, http2::Witness, upgrade};
+use wardkeep_server::{access, http2::RequestObserver, upgrade};
+use wardkeep_transport::records::{RecordCall, SentCall};
 
 use super::{
     Records,
@@ -91,7 +91,7 @@ impl Records {
     }
 }
 
-impl Witness for Records {
+impl RequestObserver for Records {
     fn grace_is_over(&self) {
         // Otherwise only the port of a compose service closes, and the others go on.
         if upgrade::phase() != upgrade::Phase::Serving {

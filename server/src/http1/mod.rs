@@ -100,7 +100,7 @@ impl Audience {
 }
 
 /// Hears what a server does to requests, if their service cannot see that.
-pub trait Witness: Send + Sync {
+pub trait RequestObserver: Send + Sync {
     /// The server is about to close the connections of the requests that are still in progress.
     fn grace_is_over(&self);
 
@@ -113,7 +113,7 @@ pub(crate) struct Origin {
     pub(crate) info: Option<TcpConnectInfo>,
     pub(crate) connection: Arc<Connection>,
     pub(crate) caller: Option<Caller>,
-    pub(crate) witness: Option<Arc<dyn Witness>>,
+    pub(crate) observer: Option<Arc<dyn RequestObserver>>,
     pub(crate) audience: Audience,
 }
 
@@ -123,8 +123,8 @@ impl Origin {
     }
 
     fn refused_head(&self, status: StatusCode) {
-        if let Some(witness) = self.witness.clone() {
-            witness.refused_head(self.info.clone(), status);
+        if let Some(observer) = self.observer.clone() {
+            observer.refused_head(self.info.clone(), status);
         }
     }
 }
@@ -325,7 +325,7 @@ mod tests {
             info: None,
             connection: place.connection(),
             caller: None,
-            witness: None,
+            observer: None,
             audience: Audience::Visitors,
         };
         let echo = tower::service_fn(|request: Request<Body>| {

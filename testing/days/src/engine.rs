@@ -7,7 +7,7 @@ use std::{
     net::SocketAddr,
     path::Path,
     sync::{
-        Arc, Weak,
+        Arc,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
@@ -22,8 +22,7 @@ use wardkeep_measure::days::{
 };
 use wardkeep_node::{
     Describe,
-    containers::{Change, Container, Engine, Service, State, Usage},
-    outgoing::CopyCalls,
+    containers::{CallCounter, Change, Container, Engine, Service, State, Usage},
 };
 use wardkeep_proto::tls::Io;
 
@@ -106,7 +105,7 @@ impl Engine for SimulatedEngine {
         ready(Some(Usage { tasks: 1, cpu: Duration::ZERO, memory: 0, disk: 0 })).boxed()
     }
 
-    fn count_calls_in(&self, _: &str, _: Weak<CopyCalls>) {}
+    fn count_calls_in(&self, _: &str, _: CallCounter) {}
 
     fn connect(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn Io>>> {
         ready(self.network.connect(address.port()).map(|io| Box::new(io) as Box<dyn Io>)).boxed()

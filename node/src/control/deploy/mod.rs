@@ -17,11 +17,12 @@ use tokio::{sync::watch, task::JoinSet, time::Instant};
 use wardkeep_proto::v1::{self, DeployStage as Stage, node_message::Kind as Up};
 
 pub(crate) use self::release_command::ReleaseCommands;
+use wardkeep_process::containers::DeployPlan;
+
 use self::{page_check::PageCheck, tap::Tapped, ward::Version};
 use crate::{
     config::NodeConfig,
     control::ControlLoop,
-    process::containers::DeployPlan,
     serving::{Order, Progress},
     trial::Mode,
     ward::HostedWard,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use tokio::{runtime::Handle, sync::watch, time::Instant};
+use wardkeep_process::{LinkTargets, OwnReleases, Program, Protocol, Release, containers::DeployPlan, kept};
 use wardkeep_proto::v1::{DeployOutcome, DeployStage as Stage, TrialOrder};
 use wardkeep_server::{
     config_diff::{self, Entry},
@@ -13,7 +14,6 @@ use super::{NOT_PREPARED, Part, Role, follower};
 use crate::{
     config::NodeConfig,
     control::{ControlLoop, check_ward},
-    process::{LinkTargets, OwnReleases, Program, Protocol, Release, containers::DeployPlan, kept},
     serving::{Order, Progress, Run},
     trial::Mode,
     ward::{HostedWard, Ward},

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
+use wardkeep_balance::admission::rules::{Limit, Totals};
 use wardkeep_proto::{duration, timestamp, v1};
 
 use super::CallQueue;
-use crate::overload::admission::{Limit, Totals};
 
 /// The load is a moving average over the duration of about this many calls, within the two bounds below.
 const LOAD_WINDOW_CALLS: f64 = 16.0;

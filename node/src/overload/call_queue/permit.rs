@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use wardkeep_balance::admission::rules::{End, Ticket};
 use wardkeep_proto::sync::Mutex;
 
 use super::CallQueue;
-use crate::overload::admission::{End, Ticket};
 
 /// Lets one call run, until this is dropped.
 #[derive(Debug)]

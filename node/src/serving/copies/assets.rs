@@ -16,14 +16,15 @@ use wardkeep_proto::{
     headers::ASSET_NODE,
     protocol::http::message::{HttpReply, HttpRequest},
 };
-use wardkeep_server::{deploys::releases::is_same, upstream::Request};
+use wardkeep_server::deploys::releases::is_same;
+use wardkeep_transport::upstream::Request;
 
-use super::{Copies, Worker};
+use super::{Copies, Endpoint};
 
 /// If the other release takes longer, the caller gets the 404.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-impl Worker {
+impl Endpoint {
     fn has_release_of(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.started.generation, &other.started.generation)
             && is_same(&self.started.marks, &other.started.marks)
@@ -51,13 +52,13 @@ impl Copies {
     }
 
     /// One copy of each release but that of the copy which has sent this reply.
-    fn of_other_releases(&self, reply: &Response<Body>) -> Vec<Arc<Worker>> {
+    fn of_other_releases(&self, reply: &Response<Body>) -> Vec<Arc<Endpoint>> {
         let all = Vec::from_iter(self.workers.lock().iter().filter_map(Weak::upgrade));
         let asked = all.iter().rfind(|it| HttpReply::of(reply).and_then(|it| it.copy) == Some(it.id()));
         let ready = self.ready.borrow().clone().unwrap_or_default();
         let lending = all.iter().filter(|it| it.state().lends_assets);
 
-        let mut others = Vec::<Arc<Worker>>::new();
+        let mut others = Vec::<Arc<Endpoint>>::new();
         // A roll stops the oldest copy first.
         for worker in ready.iter().rev().chain(lending.rev()) {
             if !worker.state().is_withheld && !others.iter().chain(asked).any(|it| it.has_release_of(worker))

@@ -4,16 +4,17 @@ use std::{hash::Hasher as _, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 use uuid::Uuid;
+use wardkeep_process::{ProcessStats, state_dir::hasher};
 use wardkeep_proto::{
     affinity::{Affinity, is_crowded},
     protocol::http::is_http,
 };
 
 use super::{
-    CallInProgress, Copies, Lease, State, Worker,
+    CallInProgress, Copies, Endpoint, Lease, State,
     turns::{Choice, Line},
 };
-use crate::{fatal_requests::hasher, process::ProcessStats, serving::avoidance::Tests};
+use crate::serving::avoidance::Tests;
 
 /// Whether a copy has what a call asks for. Copies differ while a new release replaces the old one.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -45,7 +46,7 @@ struct Now {
 
 /// What the choice of a copy depends on, beside the call itself.
 struct Choosing<'a> {
-    ready: &'a [Arc<Worker>],
+    ready: &'a [Arc<Endpoint>],
     now: Now,
     /// The number of the call.
     turn: usize,
@@ -67,7 +68,7 @@ impl Choosing<'_> {
     }
 
     /// The best copy whose number is not among `tried`.
-    fn best(&self, call: &CallInProgress, tried: &[u64]) -> Option<&Arc<Worker>> {
+    fn best(&self, call: &CallInProgress, tried: &[u64]) -> Option<&Arc<Endpoint>> {
         // Equally good ones take turns.
         let (last, first) = self.ready.split_at(self.turn.checked_rem(self.ready.len())?);
         let untried = first.iter().chain(last).filter(|worker| !tried.contains(&worker.number));
@@ -101,7 +102,7 @@ impl Choosing<'_> {
         (state.offers(path), state.is_withheld, self.condition(state), is_busy)
     }
 
-    fn rank_for_session(&self, worker: &Worker, home: Option<u32>) -> impl Ord + use<> {
+    fn rank_for_session(&self, worker: &Endpoint, home: Option<u32>) -> impl Ord + use<> {
         let state = worker.state();
         let is_home = home == Some(worker.id());
         let has_inherited = home.is_some() && home == state.predecessor;
@@ -190,7 +191,7 @@ impl State {
     }
 }
 
-impl Worker {
+impl Endpoint {
     /// Its place in the order of a key, by rendezvous hashing: if a copy leaves, only its own keys move.
     fn rank(&self, key: u64) -> u64 {
         hasher([key, self.id().into()]).finish()
@@ -216,7 +217,7 @@ impl Copies {
         let now = self.moment(self.now());
         let ready = self.ready.borrow().clone().unwrap_or_default();
         let (own, others): (Vec<_>, Vec<_>) = ready.iter().partition(|it| it.state().works_on(request));
-        let free = |copies: &[&Arc<Worker>]| copies.iter().map(|it| it.state().room(now)).sum::<usize>();
+        let free = |copies: &[&Arc<Endpoint>]| copies.iter().map(|it| it.state().room(now)).sum::<usize>();
         // A call that tests a copy would otherwise have had that worker.
         let is_test = own.iter().any(|worker| worker.state().is_tested_by(request));
         if free(&others) > 0 && (is_test || free(&others) + free(&own) >= workers) {
@@ -240,11 +241,11 @@ impl Copies {
     /// A copy that is given up may be working on the call. To move it is then a repeat, which is not for the node if the `sender_repeats`.
     pub(in crate::serving) async fn until_stopped(
         &self,
-        worker: &Worker,
+        worker: &Endpoint,
         tried: &[u64],
         sender_repeats: bool,
     ) {
-        let can_take_over = |other: &Arc<Worker>| {
+        let can_take_over = |other: &Arc<Endpoint>| {
             other.number != worker.number && !tried.contains(&other.number) && other.state().health.is_ready()
         };
         loop {

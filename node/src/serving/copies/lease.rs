@@ -5,9 +5,10 @@ use std::{sync::Arc, time::Duration};
 use http::HeaderMap;
 use tokio::time::Instant;
 use uuid::Uuid;
-use wardkeep_proto::{affinity::Affinity, error::Code, load::Departure};
+use wardkeep_balance::load::Departure;
+use wardkeep_proto::{affinity::Affinity, error::Code};
 
-use super::{CallInProgress, Copies, Worker};
+use super::{CallInProgress, Copies, Endpoint};
 use crate::{
     results::{MIN_FAIR_TIME, Outcome},
     serving::{avoidance::Avoidance, status_of},
@@ -18,7 +19,7 @@ const MAX_ENDED: usize = 64;
 
 /// A call counts for a copy until this is dropped.
 pub(in crate::serving) struct Lease {
-    pub(in crate::serving) worker: Arc<Worker>,
+    pub(in crate::serving) worker: Arc<Endpoint>,
     key: u64,
     copies: Arc<Copies>,
     /// How the call ends if this is dropped now.
@@ -48,7 +49,7 @@ impl Lease {
     /// Another copy has been working on its request for this `delay`.
     pub(super) fn new(
         copies: Arc<Copies>,
-        worker: Arc<Worker>,
+        worker: Arc<Endpoint>,
         call: CallInProgress,
         has_siblings: bool,
         left: Option<Duration>,

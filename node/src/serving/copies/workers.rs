@@ -4,14 +4,14 @@ use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
 
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
-use wardkeep_proto::load::check;
+use wardkeep_transport::check;
 
-use super::{Copies, Worker};
+use super::{Copies, Endpoint};
 use crate::serving::offer;
 
 impl Copies {
     /// Runs beside a call. If that has taken the last known worker of its copy, a check looks for another.
-    pub(in crate::serving) async fn look_for_worker(&self, worker: &Arc<Worker>) -> Infallible {
+    pub(in crate::serving) async fn look_for_worker(&self, worker: &Arc<Endpoint>) -> Infallible {
         let check_after = || worker.state().occupancy.check_after(self.now());
         check::until_due(check_after, || worker.state().occupancy.begin_check(self.now())).await;
 
@@ -20,7 +20,7 @@ impl Copies {
     }
 }
 
-fn start_check(worker: &Arc<Worker>, sent: Duration) {
+fn start_check(worker: &Arc<Endpoint>, sent: Duration) {
     let asked = worker.clone();
     // The lock keeps the check from ending, and another from following it, before its handle is stored.
     let mut state = worker.state();
@@ -32,7 +32,7 @@ fn start_check(worker: &Arc<Worker>, sent: Duration) {
     state.check = Some(AbortOnDropHandle::new(task));
 }
 
-async fn ask(worker: &Worker) -> bool {
+async fn ask(worker: &Endpoint) -> bool {
     if let Some(http) = &worker.upstream.http {
         return http.ping().await.is_ok();
     }

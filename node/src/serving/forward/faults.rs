@@ -19,7 +19,7 @@ use crate::{
     error::NodeError,
     results::Outcome,
     serving::{
-        copies::{Lease, Worker},
+        copies::{Endpoint, Lease},
         headers::are_refusable,
         upstream::Fault,
     },
@@ -65,7 +65,7 @@ impl Forwarding {
     pub(super) fn after_fault(
         &self,
         history: &mut History,
-        worker: &Worker,
+        worker: &Endpoint,
         fault: &Fault,
         can_be_sent: bool,
     ) -> ControlFlow<Option<Response<Body>>> {
@@ -101,7 +101,7 @@ impl Forwarding {
     }
 
     /// Keeps this call from a copy, and others for a moment.
-    fn avoid_copy(&self, history: &mut History, worker: &Worker, fault: &Fault, has_begun: bool) {
+    fn avoid_copy(&self, history: &mut History, worker: &Endpoint, fault: &Fault, has_begun: bool) {
         if *fault == Fault::Refused && history.refusals < MAX_REFUSALS {
             history.refusals += 1;
             return;
@@ -120,7 +120,7 @@ impl Forwarding {
     }
 
     /// A copy has lost a call that may be repeated. Returns whether this node does that.
-    fn takes_repeat(&self, history: &mut History, worker: &Worker) -> bool {
+    fn takes_repeat(&self, history: &mut History, worker: &Endpoint) -> bool {
         let now = self.copies.now();
         // A call that two copies have lost may be what kills them.
         if let Some(repeat) = history.repeat {
@@ -166,7 +166,7 @@ impl Forwarding {
     }
 
     /// The error of a reply that has broken off at this copy.
-    pub(super) fn broken_off(&self, worker: &Worker, fault: &Fault) -> Status {
+    pub(super) fn broken_off(&self, worker: &Endpoint, fault: &Fault) -> Status {
         self.other_cause(fault).unwrap_or_else(|| {
             worker.failed(fault, None);
             self.interrupted(no_answer(worker.number, fault)).into()

@@ -23,10 +23,8 @@ use wardkeep_proto::{
         visit::{is_cacheable, is_navigation},
     },
 };
-use wardkeep_server::{
-    upstream::{self, Failure},
-    well_formed::{refuse, unbegun},
-};
+use wardkeep_server::well_formed::{refuse, unbegun};
+use wardkeep_transport::upstream::{self, Failure};
 
 use super::{Forward, Forwarding, Payload};
 use crate::{

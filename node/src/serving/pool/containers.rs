@@ -17,6 +17,10 @@ use tokio::{
     sync::{oneshot, watch},
     time::{Instant, sleep},
 };
+use wardkeep_process::{
+    Protocol,
+    containers::{Change, Container, Engine, Health, Role, Service, State, same_run},
+};
 use wardkeep_proto::v1;
 
 use self::diagnosis::{Diagnosis, MAX_STARTS, TIME_TO_RECOVER, diagnose};
@@ -27,10 +31,6 @@ use super::{
     problems::SHOWN_FOR,
 };
 use crate::{
-    process::{
-        Protocol,
-        containers::{Change, Container, Engine, Health, Role, Service, State, same_run},
-    },
     serving::{
         container::gate,
         container_plan::{self, Seen},

@@ -4,13 +4,15 @@ use std::{sync::Arc, time::Duration};
 
 use prost::Message as _;
 use tokio::time::Instant;
+use wardkeep_process::{
+    handover::{CopyState, PoolState, millis},
+    oom_score,
+};
 use wardkeep_proto::v1::{self, ExitKind};
 use wardkeep_steward::Phase as WardPhase;
 
 use super::{Member, Phase, Pool, kind::Kind};
 use crate::{
-    handover::{CopyState, PoolState, millis},
-    process::oom_score,
     serving::{plan::Stage, run::Launch},
     ward::Ended,
 };

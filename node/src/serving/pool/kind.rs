@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use wardkeep_proto::v1;
 
 use super::Pool;
-use crate::serving::copies::Worker;
+use crate::serving::copies::Endpoint;
 
 /// Decides which copies there are.
 pub(super) trait Kind: Send {
@@ -34,7 +34,7 @@ pub(super) struct Outlook {
     /// If no copy is ready, calls wait for one.
     pub(super) holds_calls: bool,
     /// Copies that are leaving, and take calls because no other does.
-    pub(super) stand_ins: Vec<Arc<Worker>>,
+    pub(super) stand_ins: Vec<Arc<Endpoint>>,
     /// A copy is healed by a restart, not by a replacement. So the incarnation outlasts its last copy.
     pub(super) restarts_in_place: bool,
     /// A candidate that has passed becomes the first new copy.

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use wardkeep_proto::Error;
-use wardkeep_server::upstream::PROBE_IS_REDIRECTED;
+use wardkeep_transport::upstream::PROBE_IS_REDIRECTED;
 
-use crate::serving::{copies::Worker, health::Failure, upstream::Fault};
+use crate::serving::{copies::Endpoint, health::Failure, upstream::Fault};
 
 /// How long operators see a problem that was over at once.
 pub(super) const SHOWN_FOR: Duration = Duration::from_secs(60);
@@ -26,10 +26,10 @@ pub(crate) const SLOW_START: Duration = Duration::from_secs(60);
 /// What a pool knows.
 pub(super) struct Facts<'a> {
     pub(super) wanted: usize,
-    pub(super) starting: Vec<&'a Worker>,
-    pub(super) ready: Vec<&'a Worker>,
+    pub(super) starting: Vec<&'a Endpoint>,
+    pub(super) ready: Vec<&'a Endpoint>,
     /// That of a deploy, until it is ready. If it fails, the deploy says so.
-    pub(super) candidate: Option<&'a Worker>,
+    pub(super) candidate: Option<&'a Endpoint>,
     pub(super) slow_start: Duration,
     /// What the engine says is wrong.
     pub(super) of_containers: Option<String>,
@@ -56,14 +56,14 @@ pub(super) struct Wording {
 }
 
 pub(super) fn describe(facts: &Facts<'_>) -> Wording {
-    let is_well = |worker: &&&Worker| {
+    let is_well = |worker: &&&Endpoint| {
         let is_out = |it: &Failure| it.fault != Fault::Silent && it.since.elapsed() > SHOWN_AFTER;
         let health = &worker.state().health;
         !health.failed_checks().is_some_and(is_out) && !health.is_doubted()
     };
     let (ready, wanted) = (facts.ready.iter().filter(is_well).count(), facts.wanted);
     // What a container does while somebody stops it is no problem.
-    let stays = |worker: &&&Worker| !worker.state().health.is_stopping();
+    let stays = |worker: &&&Endpoint| !worker.state().health.is_stopping();
     let failed = facts.failed_start.map(|why| (why.to_owned(), true));
     let at_start = failed
         .or_else(|| facts.starting.iter().filter(stays).find_map(|it| wrong_at_start(it, facts.slow_start)));
@@ -96,7 +96,7 @@ pub(super) fn describe(facts: &Facts<'_>) -> Wording {
 }
 
 /// What has kept a new copy from being ready for some time, and what to do about it.
-fn waits_at_start(worker: &Worker) -> Option<String> {
+fn waits_at_start(worker: &Endpoint) -> Option<String> {
     let fault = worker.state().health.failed_checks()?.fault.clone();
     if worker.started.at.elapsed() < NOTICE_AFTER {
         return None;
@@ -120,7 +120,7 @@ pub(super) fn why_ended(error: Option<&Error>) -> &str {
 }
 
 /// What is wrong with a copy that starts, and whether it is hopeless to wait for it.
-pub(super) fn wrong_at_start(worker: &Worker, slow: Duration) -> Option<(String, bool)> {
+pub(super) fn wrong_at_start(worker: &Endpoint, slow: Duration) -> Option<(String, bool)> {
     let Failure { fault, since } = worker.state().health.failed_checks()?.clone();
     let (shown_after, hopeless_after) = match fault {
         Fault::NotListening(_) | Fault::Silent | Fault::NotReady(_) | Fault::Closed => (slow, slow),
@@ -132,7 +132,7 @@ pub(super) fn wrong_at_start(worker: &Worker, slow: Duration) -> Option<(String,
 }
 
 /// What is wrong with a copy that has been ready.
-fn wrong_in_service(worker: &Worker) -> Option<String> {
+fn wrong_in_service(worker: &Endpoint) -> Option<String> {
     let state = worker.state();
     if state.health.is_frozen() {
         return Some(format!("{worker} is frozen: it neither answers nor uses the processor"));
@@ -148,7 +148,7 @@ fn wrong_in_service(worker: &Worker) -> Option<String> {
 }
 
 /// What has lately gone wrong in a call to a copy. That may be over, so it must not hide what is wrong with another.
-fn recent_fault(worker: &Worker) -> Option<String> {
+fn recent_fault(worker: &Endpoint) -> Option<String> {
     let state = worker.state();
     // Calls may find out before we do that somebody stops a container.
     let shown = if worker.container().is_some() { SHOWN_AFTER..SHOWN_FOR } else { Duration::ZERO..SHOWN_FOR };

@@ -4,19 +4,17 @@ use std::future::pending;
 
 use futures_util::{FutureExt as _, future::BoxFuture};
 use tokio::time::{Instant, sleep};
+use wardkeep_process::Protocol;
 use wardkeep_proto::v1;
 
 use super::{
     LOOK_INTERVAL, Member, Pool,
     kind::{Kind, Outlook},
 };
-use crate::{
-    process::Protocol,
-    serving::{
-        background::FIRST_SECONDS,
-        plan::{self, Stage, Step},
-        run::Launch,
-    },
+use crate::serving::{
+    background::FIRST_SECONDS,
+    plan::{self, Stage, Step},
+    run::Launch,
 };
 
 /// So many silent copies may finish their calls at a time. If a database hangs, each replacement falls silent, too.

@@ -3,16 +3,16 @@
 use std::{ops::RangeInclusive, time::Duration};
 
 use tokio::time::Instant;
+use wardkeep_process::{
+    machine::{Machine, Memory, Reservation},
+    oom_score,
+};
 use wardkeep_proto::v1;
 
 use super::{Member, Pool, Progress};
-use crate::{
-    machine::{Machine, Memory, Reservation},
-    process::oom_score,
-    serving::{
-        plan::{self, Stage, Step, WithoutRoom},
-        size::NEW_FOR,
-    },
+use crate::serving::{
+    plan::{self, Stage, Step, WithoutRoom},
+    size::NEW_FOR,
 };
 
 /// A copy needs this part more than it takes itself, for its page tables and sockets.

@@ -18,7 +18,7 @@ use super::{
 use crate::{
     serving::{
         Offer, Run,
-        copies::{Copies, Worker},
+        copies::{Copies, Endpoint},
         forward::Forward,
         plan::Stage,
         run::Launch,
@@ -87,7 +87,7 @@ pub(super) struct WaitingTrial {
 }
 
 impl Trial {
-    pub(super) fn starting_candidate(&self) -> Option<&Worker> {
+    pub(super) fn starting_candidate(&self) -> Option<&Endpoint> {
         let (member, _) = self.candidate.as_ref()?;
         member.ready.is_none().then_some(&*member.worker)
     }

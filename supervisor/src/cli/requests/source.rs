@@ -9,7 +9,7 @@ use wardkeep_console::operator::{
     session::{CheckedChannel, MAX_REPLY_BYTES, Session},
 };
 use wardkeep_proto::v1::{RequestList, RequestQuery, requests_client::RequestsClient};
-use wardkeep_server::upstream::send_single;
+use wardkeep_transport::upstream::send_single;
 
 pub(super) enum Source<'a> {
     Supervisor(CheckedChannel),

@@ -3,7 +3,7 @@
 //! [`successor`] checks and starts the next process, and [`parent`] is what the first one does afterwards.
 //!
 //! This file has the steps in order. `server/src/upgrade/` has what belongs to the whole process.
-//! `node/src/control/upgrade.rs` says what is in the way, `node/src/handover.rs` is the format in which programs are
+//! `node/src/control/upgrade.rs` says what is in the way, `process/src/handover.rs` is the format in which programs are
 //! handed over, and `proxy/src/handover.rs` takes over the callers.
 
 pub(super) mod parent;

@@ -4,16 +4,14 @@ use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
 use tokio::time::Instant;
+use wardkeep_process::{
+    containers::{Change, Container, Role, State},
+    output::Source,
+};
 use wardkeep_proto::v1;
 
 use super::{Containers, LAST_CALLS, Member, Outcome, Pool, Progress};
-use crate::{
-    process::{
-        containers::{Change, Container, Role, State},
-        output::Source,
-    },
-    serving::{copies::Worker, plan::Stage},
-};
+use crate::serving::{copies::Endpoint, plan::Stage};
 
 /// Between two restarts of a container.
 const PAUSES: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(600);
@@ -26,7 +24,7 @@ const LAST_OF_DRAIN: Duration = Duration::from_secs(10);
 
 impl Containers {
     /// The copies that answer, and whose restart waits for a long call.
-    pub(super) fn stand_ins(&self, pool: &Pool) -> Vec<Arc<Worker>> {
+    pub(super) fn stand_ins(&self, pool: &Pool) -> Vec<Arc<Endpoint>> {
         let can_stand_in = |member: &&Member| {
             let record = member.worker.container().and_then(|it| self.records.get(&it.id));
             let awaits_restart = record.is_some_and(|it| it.change == Some(Change::Restart));

@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use super::{Member, Record};
-use crate::{
-    process::{
-        Protocol,
-        containers::{Container, Health, Service, State},
-    },
-    serving::{container_plan::Urgency, copies::Activity, run::Run},
+use wardkeep_process::{
+    Protocol,
+    containers::{Container, Health, Service, State},
 };
+
+use super::{Member, Record};
+use crate::serving::{container_plan::Urgency, copies::Activity, run::Run};
 
 /// As for a frozen process.
 const PAUSED_FOR: Duration = Duration::from_secs(10);

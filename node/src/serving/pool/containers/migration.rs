@@ -2,12 +2,10 @@
 
 use futures_util::{FutureExt as _, future::BoxFuture};
 use tokio::sync::oneshot;
+use wardkeep_process::containers::{Change, Role};
 
 use super::{Containers, Pool};
-use crate::{
-    process::containers::{Change, Role},
-    serving::container_plan::Seen,
-};
+use crate::serving::container_plan::Seen;
 
 impl Containers {
     /// Drains the container when a command is due, and says what becomes of it afterwards.

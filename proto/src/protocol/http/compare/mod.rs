@@ -181,7 +181,7 @@ impl Reply {
             None => format!(
                 "{} bytes with the hash {:016x}",
                 self.content.len(),
-                crate::load::hash(&self.content)
+                crate::stable_hash::hash(&self.content)
             ),
         }
     }

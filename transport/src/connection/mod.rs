@@ -1,0 +1,38 @@
+//! Connections to a server.
+//!
+//! [`pool`] hands out streams and decides how many connections there are. [`dial`] opens a connection,
+//! [`http2`] waits for the server's SETTINGS and keeps to them, and [`endpoint`] has the settings of our own
+//! side. [`peer`] checks what a server answers. [`tasks`] and [`withdrawal`] end attempts
+//! without harm to their connection.
+
+pub mod dial;
+pub(crate) mod happy_eyeballs;
+pub(crate) mod http2;
+pub mod http_server;
+pub mod peer;
+pub mod pool;
+pub mod settings;
+pub mod tasks;
+pub(crate) mod withdrawal;
+
+pub use self::{dial::*, http_server::*, peer::*, pool::*, tasks::*};
+pub(crate) use self::{happy_eyeballs::*, http2::*, withdrawal::*};
+
+use std::{future::Future, pin::Pin, sync::Arc};
+
+use http::{Request, Response};
+use tonic::body::Body;
+pub use tower::BoxError;
+use tower::util::BoxCloneSyncService;
+pub use wardkeep_proto::{endpoint, tls::Io};
+
+pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+
+/// A channel for gRPC requests, of any type.
+pub type AnyChannel = BoxCloneSyncService<Request<Body>, Response<Body>, BoxError>;
+
+/// No connection could be opened, so nothing was sent. It can be cloned because all calls that waited for the
+/// connection get this error.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct ConnectError(pub Arc<str>);
