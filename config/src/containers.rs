@@ -1,6 +1,6 @@
 //! The wards of `up --docker`: what the labels of a compose service say, together with its entry in the file.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use toml::{
     Spanned,
@@ -10,34 +10,32 @@ use wardkeep_node::containers::Engine;
 use wardkeep_server::wire::check_name;
 
 use super::{
-    file::{StopTo, WardEntry},
+    file::{ServeEntry, StopTo, WardEntry},
     proxy::Protocol,
+    setting::{Setting, Table},
 };
 
 /// The command of an entry that has none, because it is about a service.
 const NO_COMMAND: &str = "the-containers-of-a-service";
 
-/// The keys of a ward that labels can set.
+/// Each label's name begins with it.
+pub const PREFIX: &str = "wardkeep.";
+
+/// What the labels of a service say about its ward.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Keys {
     /// `None`: it is only watched.
     pub protocol: Option<Protocol>,
-    pub http2: bool,
-    pub sticky: bool,
-    pub stop_first: Option<bool>,
-    pub workers: Option<std::num::NonZeroU16>,
-    pub probe: Option<String>,
-    pub safe: Vec<String>,
-    pub idempotent: Vec<String>,
-    pub services: Vec<String>,
-    pub once: Vec<String>,
-    pub hosts: Vec<String>,
     pub after: Vec<String>,
-    pub accept_changes: Vec<String>,
-    pub keep_old_assets: Option<Duration>,
-    pub release_command: Option<Vec<String>>,
-    pub release_timeout: Option<Duration>,
-    pub release_with: Option<String>,
+    /// The texts of those [labels](label_names) that it has.
+    pub labels: BTreeMap<&'static str, String>,
+}
+
+/// The keys of a ward that labels can set.
+pub fn label_names() -> Vec<&'static str> {
+    let of_ward = WardEntry::settings().into_iter().filter_map(|it| it.label.and(Some(it.key)));
+    let of_serve = ServeEntry::settings().into_iter().filter_map(|it| it.label.and(Some(it.key)));
+    of_ward.chain(of_serve).collect()
 }
 
 /// A compose service that is a ward.
@@ -59,10 +57,6 @@ impl fmt::Debug for Services {
     }
 }
 
-fn parsed<T: serde::de::DeserializeOwned>(table: toml::Table) -> Result<T, String> {
-    table.try_into().map_err(|error| error.message().to_owned())
-}
-
 impl Keys {
     /// Says in one line what cannot work.
     pub fn check(&self, service: &str) -> Result<(), String> {
@@ -71,40 +65,33 @@ impl Keys {
         checked.map(drop).map_err(|why| why.trim_start_matches(&format!("ward {service}: ")).to_owned())
     }
 
-    /// The lists of the labels and of the file are joined. Otherwise the labels count.
     fn entry(&self, name: &str, of_file: Option<WardEntry>) -> Result<WardEntry, String> {
-        let mut entry =
-            of_file.map_or_else(|| parsed(toml::toml! { name = name command = NO_COMMAND }), Ok)?;
+        let mut entry = match of_file {
+            Some(entry) => entry,
+            None => toml::toml! { name = name command = NO_COMMAND }
+                .try_into()
+                .map_err(|error| error.message().to_owned())?,
+        };
         // So that `config apply` sees it if a service that was only watched gets calls.
         entry.command =
             vec![name.to_owned(), if self.protocol.is_some() { "serves" } else { "is watched" }.to_owned()];
-        entry.sticky |= self.sticky;
-        entry.keep_old_assets = self.keep_old_assets.or(entry.keep_old_assets);
-        entry.release_command = self.release_command.clone().or(entry.release_command);
-        entry.release_timeout = self.release_timeout.or(entry.release_timeout);
-        entry.release_with = self.release_with.clone().or(entry.release_with);
+        entry.after.retain(|other| !self.after.contains(other));
+        entry.after.extend_from_slice(&self.after);
+        self.add_labels_to(&mut entry)?;
+
         let serve = entry.serve.get_or_insert_default();
         serve.protocol = self.protocol;
-        serve.http2 |= self.http2;
-        serve.stop_first = self.stop_first.or(serve.stop_first);
-        serve.workers = self.workers.or(serve.workers);
-        if let Some(path) = self.probe.clone() {
-            entry.probe = Some(parsed(toml::toml! { http = path })?);
-        }
-        let lists = [
-            (&mut serve.services, &self.services),
-            (&mut entry.safe, &self.safe),
-            (&mut entry.idempotent, &self.idempotent),
-            (&mut entry.once, &self.once),
-            (&mut entry.hosts, &self.hosts),
-            (&mut entry.after, &self.after),
-            (&mut entry.accept_changes, &self.accept_changes),
-        ];
-        for (list, more) in lists {
-            list.retain(|item| !more.contains(item));
-            list.extend(more.iter().cloned());
-        }
+        self.add_labels_to(serve)?;
         Ok(entry)
+    }
+
+    fn add_labels_to<T: Table>(&self, table: &mut T) -> Result<(), String> {
+        for Setting { key, label, .. } in T::settings() {
+            if let Some((read, text)) = label.zip(self.labels.get(key)) {
+                read(table, text).map_err(|why| format!("{PREFIX}{key} {why}"))?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -167,4 +154,24 @@ pub(super) fn add(entries: &mut Vec<WardEntry>, services: &[Labelled]) -> Result
         entries.push(entry);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn labels_add_to_the_lists_of_the_file_and_replace_its_other_keys() {
+        let of_file =
+            "name = 'web'\ncommand = 'x'\nonce = '/pay/*'\nserve = { workers = 2, stop_first = true }";
+        let labels = [("once", "/login/*, /reset/*"), ("sticky", "True"), ("stop_first", "false")];
+        let labels = labels.map(|(name, text)| (name, text.to_owned())).into();
+        let keys = Keys { protocol: Some(Protocol::Http), after: Vec::new(), labels };
+
+        let entry = keys.entry("web", Some(toml::from_str(of_file).unwrap())).unwrap();
+        assert_eq!(entry.once, ["/pay/*", "/login/*", "/reset/*"]);
+        assert!(entry.sticky);
+        let serve = entry.serve.unwrap();
+        assert_eq!((serve.workers.map(u16::from), serve.stop_first), (Some(2), Some(false)));
+    }
 }

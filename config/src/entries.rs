@@ -1,11 +1,7 @@
 //! The contents of the files, key by key, as `wardkeep config apply` compares and shows them.
 
-use std::{
-    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash},
-    time::Duration,
-};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 
-use humantime::format_duration;
 use serde::Serialize;
 use serde_json::{Value, json};
 use wardkeep_node::Rate;
@@ -13,70 +9,47 @@ use wardkeep_proto::v1::{
     self,
     ConfigEffect::{self, Live, Refused, Restarts},
 };
-use wardkeep_server::{config_diff::Entry, wire::MAX_FAILURE_RATE};
-use wardkeep_steward::{Config, GroupSpec, WardSpec};
+use wardkeep_server::config_diff::Entry;
 
 use crate::{
     file::{
-        BLOCK_AFTER_DEATHS, Given, GoodExit, GroupEntry, HTTP_ADDRESS, LaunchEntry, MANDATE_GRACE,
-        MEMORY_WINDOW, NODE_ADDRESS, NodeFile, NotifyEntry, OutputEntry, RateEntry, SUPERVISOR_ADDRESS,
+        Given, GoodExit, GroupEntry, LaunchEntry, NodeFile, NotifyEntry, OutputEntry, RateEntry,
         ServiceEntry, SupervisorFile, TenantEntry, WardEntry,
     },
     launch::{COMMAND_TIMEOUT, LaunchKind, SOCKET},
     queues::QueueEntry,
     schedules::ScheduleEntry,
+    setting::{Change, Setting, Table},
+    values::shown,
 };
 
-/// What a change to a key does: the part of a file, the effect, and the keys that have it.
-pub const ON_CHANGE: [(&str, ConfigEffect, &[&str]); 27] = [
-    ("node", Refused, &["name", "listen", "supervisor", "advertise", "insecure"]),
-    ("node", Refused, &["machine", "zone", "labels", "output_dir", "ephemeral", "observe"]),
-    (
-        "supervisor",
-        Refused,
-        &["listen", "http_listen", "data_dir", "insecure", "public_metrics", "pulse_interval"],
-    ),
-    (
-        "supervisor",
-        Refused,
-        &["store", "store_password_file", "store_secret_file", "project", "lease", "advertise"],
-    ),
-    ("timings", Live, &["silence_ceiling", "relaunch_after", "attend_timeout", "forget_left_after"]),
-    ("timings", Live, &["memory_window", "history", "tenant_header", "block_after_deaths"]),
-    ("sessions", Live, &["mandate_grace"]),
-    ("launch", Live, &["launcher", "program", "container", "socket", "timeout", "env"]),
-    ("group", Live, &["strategy", "intensity", "period", "backoff_first", "backoff_max", "backoff_reset"]),
-    ("group", Live, &["parent", "restart", "significant", "auto_shutdown", "escalate"]),
-    ("notify", Live, &["command", "after", "pause", "timeout"]),
-    ("tenant", Live, &["share", "concurrency", "rates"]),
-    ("queue", Live, &["concurrency", "rate", "key_rate", "tries", "try_timeout", "keep"]),
-    ("schedule", Live, &["method", "ward", "request", "cron", "time_zone", "queue", "repeatable"]),
-    ("service", Live, &["concurrency", "queue", "priority", "allow", "allow_method"]),
-    ("ward", Restarts, &["command", "env", "dir", "notify", "probe", "stop_signal", "stop_to"]),
-    ("ward", Restarts, &["success_exit_status", "serve", "recycle", "stall_timeout"]),
-    ("ward", Restarts, &["user", "proxy", "release_with"]),
-    ("ward", Refused, &["dedupe", "allow", "allow_method"]),
-    ("ward", Live, &["copies", "output", "group", "restart", "manual_start", "significant", "nodes"]),
-    ("ward", Live, &["after", "quarantine_retry", "max_failure_rate", "replace_failing", "replace_frozen"]),
-    ("ward", Live, &["safe", "idempotent", "once", "hosts", "sticky"]),
-    ("ward", Live, &["accept_changes", "keep_old_assets", "release_command", "release_timeout"]),
-    // The program finds its pulse timeout in its environment.
-    ("ward with notify", Restarts, &["pulse_timeout"]),
-    ("ward without notify", Live, &["pulse_timeout", "start_timeout", "grace", "max_memory"]),
-    ("ward with notify", Live, &["start_timeout", "grace", "max_memory"]),
-    ("ward that serves", Restarts, &["pulse_timeout", "start_timeout", "grace", "max_memory"]),
-];
-
-/// Adds the keys of a part of a file to an entry. `unset` has the values of keys that the file leaves out, so
-/// that writing down a default is not a change.
-fn with_keys(mut entry: Entry, part: &str, keys: &Value, unset: &Value) -> Entry {
-    for (_, effect, names) in ON_CHANGE.iter().filter(|(of, ..)| *of == part) {
-        for name in *names {
-            let value = if keys[name].is_null() { &unset[name] } else { &keys[name] };
-            entry = with_value(entry, name, *effect, value);
+/// Adds the keys of a table. `effect` leaves out those that belong to another entry.
+fn with_settings<T: Table>(
+    mut entry: Entry,
+    keys: &Value,
+    effect: impl Fn(Change) -> Option<ConfigEffect>,
+) -> Entry {
+    for Setting { key, default, change, .. } in T::settings() {
+        if let Some(value) = keys.get(key)
+            && let Some(effect) = change.and_then(&effect)
+        {
+            entry = with_value(entry, key, effect, if value.is_null() { &default } else { value });
         }
     }
     entry
+}
+
+/// Adds the keys of a table in which each change applies at once.
+fn with_live_keys(entry: Entry, keys: &Value) -> Entry {
+    keys.as_object()
+        .into_iter()
+        .flatten()
+        .fold(entry, |entry, (key, value)| with_value(entry, key, Live, value))
+}
+
+/// The effect where nothing restarts.
+fn live_or_refused(change: Change) -> Option<ConfigEffect> {
+    Some(if change == Change::Refused { Refused } else { Live })
 }
 
 /// Adds a key, or each key of a table.
@@ -95,22 +68,10 @@ fn values(part: &impl Serialize) -> Result<Value, String> {
     serde_json::to_value(part).map_err(|error| error.to_string())
 }
 
-fn time(value: Duration) -> String {
-    format_duration(value).to_string()
-}
-
 fn group(entry: &GroupEntry) -> Result<Entry, String> {
-    let GroupSpec { intensity, period, backoff, .. } = entry.spec();
-    let unset = json!({
-        "intensity": intensity,
-        "period": time(period),
-        "backoff_first": time(backoff.first),
-        "backoff_max": time(backoff.max),
-        "backoff_reset": time(backoff.reset),
-    });
     let removed = "its wards keep running, with the default strategy and limits";
     let shown = Entry::new("group", &entry.name).notes("", "", removed);
-    Ok(with_keys(shown, "group", &values(entry)?, &unset))
+    Ok(with_settings::<GroupEntry>(shown, &values(entry)?, live_or_refused))
 }
 
 fn ward(entry: &WardEntry) -> Result<Entry, String> {
@@ -149,35 +110,20 @@ fn ward(entry: &WardEntry) -> Result<Entry, String> {
     });
     let exits: Vec<_> = std::iter::once("0".to_owned()).chain(exits).collect();
     keys["success_exit_status"] = exits.join(", ").into();
-    let unset = json!({
-        "dir": "the node's",
-        "user": "the node's",
-        "copies": 1,
-        "quarantine_retry": true,
-        "max_failure_rate": MAX_FAILURE_RATE,
-        "replace_failing": true,
-        "replace_frozen": true,
-        "keep_old_assets": time(wardkeep_node::DeployRules::default().keep_old_assets),
-        "release_timeout": time(wardkeep_node::DeployRules::default().release_timeout),
-        "stop_signal": "SIGTERM",
-        "pulse_timeout": (entry.probe.is_some() && entry.serve.is_none()).then_some("from the probe"),
-        "grace": time(WardSpec::new("").grace),
-    });
+    if entry.pulse_timeout.is_none() && entry.probe.is_some() && entry.serve.is_none() {
+        keys["pulse_timeout"] = "from the probe".into();
+    }
+
+    let has_copies = entry.serve.is_some() || entry.is_background();
+    let effect = |change| match change {
+        Change::Restarts => Some(Restarts),
+        Change::RestartsCopies if has_copies => Some(Restarts),
+        Change::RestartsCopiesAndNotifying if has_copies || entry.notify => Some(Restarts),
+        other => live_or_refused(other),
+    };
     let shown = Entry::new("ward", &entry.name).notes("is started", "", "is stopped");
-    let shown = with_keys(shown, "ward", &keys, &unset);
-    let shown = if entry.serve.is_some() || entry.is_background() {
-        shown
-    } else {
-        shown.key("copies", Restarts, "not set")
-    };
-    let pulse = if entry.serve.is_some() || entry.is_background() {
-        "ward that serves"
-    } else if entry.notify {
-        "ward with notify"
-    } else {
-        "ward without notify"
-    };
-    Ok(with_keys(shown, pulse, &keys, &unset))
+    let shown = with_settings::<WardEntry>(shown, &keys, effect);
+    Ok(if has_copies { shown } else { shown.key("copies", Restarts, "not set") })
 }
 
 fn launch(entry: &LaunchEntry) -> Result<Entry, String> {
@@ -189,13 +135,13 @@ fn launch(entry: &LaunchEntry) -> Result<Entry, String> {
         "program": program.map_or_else(String::new, |line| format!("{line:?}")),
         "container": container,
         "socket": socket.as_ref().map_or_else(|| SOCKET.into(), |socket| socket.display().to_string()),
-        "timeout": time(timeout.unwrap_or(COMMAND_TIMEOUT)),
+        "timeout": shown(timeout.unwrap_or(COMMAND_TIMEOUT)),
         "env": env,
     });
     let added = if how == LaunchKind::Process { "is launched" } else { "is launched if it is not connected" };
     let removed = "keeps running, but is not launched again";
     let shown = Entry::new("node", name).notes(added, "at its next launch", removed);
-    Ok(with_keys(shown, "launch", &keys, &Value::Null))
+    Ok(with_live_keys(shown, &keys))
 }
 
 fn tenant(entry: &TenantEntry) -> Result<Entry, String> {
@@ -203,7 +149,7 @@ fn tenant(entry: &TenantEntry) -> Result<Entry, String> {
     let rate = |entry: &RateEntry| Ok(Rate::try_from(&entry.rate()?)?.to_string());
     let rates: Vec<_> = entry.rates.iter().map(rate).collect::<Result<_, String>>()?;
     keys["rates"] = if rates.is_empty() { Value::Null } else { rates.join(", ").into() };
-    Ok(with_keys(Entry::new("tenant", &entry.name), "tenant", &keys, &json!({ "share": 1.0 })))
+    Ok(with_settings::<TenantEntry>(Entry::new("tenant", &entry.name), &keys, live_or_refused))
 }
 
 /// Stands for a value that must not be shown.
@@ -224,7 +170,7 @@ fn schedule(entry: &ScheduleEntry) -> Result<Entry, String> {
         "repeatable": repeatable,
     });
     let shown = Entry::new("schedule", name).notes("", "", "its last job stays");
-    Ok(with_keys(shown, "schedule", &keys, &Value::Null))
+    Ok(with_live_keys(shown, &keys))
 }
 
 fn notify(entry: &NotifyEntry) -> Result<Entry, String> {
@@ -232,19 +178,18 @@ fn notify(entry: &NotifyEntry) -> Result<Entry, String> {
     // Changes go into the history, and the address of a web hook is a secret.
     let program = entry.command.first().map_or("", String::as_str);
     keys["command"] = format!("{program} (arguments {})", hashed(&entry.command)).into();
-    Ok(with_keys(Entry::new("notify", &entry.name), "notify", &keys, &Value::Null))
+    Ok(with_live_keys(Entry::new("notify", &entry.name), &keys))
 }
 
 fn service(entry: &ServiceEntry) -> Result<Entry, String> {
     let removed = "its settings are as in its program";
     let shown = Entry::new("service", &entry.name).notes("", "", removed);
-    let unset = json!({ "concurrency": "as in its program", "queue": "as long as concurrency" });
-    Ok(with_keys(shown, "service", &values(entry)?, &unset))
+    Ok(with_settings::<ServiceEntry>(shown, &values(entry)?, live_or_refused))
 }
 
 fn queue(entry: &QueueEntry) -> Result<Entry, String> {
     let shown = Entry::new("queue", &entry.name).notes("", "", "what it has set has the default again");
-    Ok(with_keys(shown, "queue", &values(entry)?, &Value::Null))
+    Ok(with_live_keys(shown, &values(entry)?))
 }
 
 impl NodeFile {
@@ -253,14 +198,8 @@ impl NodeFile {
         if let Some(shown) = &self.shown {
             return shown.entries(given);
         }
-        let unset = json!({
-            "name": "the machine's",
-            "listen": NODE_ADDRESS,
-            "advertise": "where it listens",
-            "machine": "this machine",
-        });
         let own = Entry::new("", "").notes("", "restart the node: wardkeep node restart", "");
-        let own = with_keys(own, "node", &values(self)?, &unset).overriding(given);
+        let own = with_settings::<Self>(own, &values(self)?, live_or_refused).overriding(given);
         let entries = self.group.iter().map(group).chain(self.wards_here().map(ward));
         std::iter::once(Ok(own)).chain(entries).collect()
     }
@@ -269,28 +208,21 @@ impl NodeFile {
 impl SupervisorFile {
     /// Returns all keys of the file with their values. Flags override those in `given`.
     pub fn entries(&self, given: Given<'_>) -> Result<Vec<Entry>, String> {
-        let default = Config::default();
-        let unset = json!({
-            "listen": SUPERVISOR_ADDRESS,
-            "http_listen": HTTP_ADDRESS,
-            "lease": time(super::file::LEASE),
-            "pulse_interval": time(default.pulse_interval),
-            "silence_ceiling": time(default.silence_ceiling),
-            "relaunch_after": time(default.relaunch_after),
-            "attend_timeout": time(default.attend_timeout),
-            "forget_left_after": time(default.forget_left_after),
-            "mandate_grace": time(MANDATE_GRACE),
-            "memory_window": time(MEMORY_WINDOW),
-            "block_after_deaths": BLOCK_AFTER_DEATHS,
-        });
         let keys = values(self)?;
         let own = [
-            Entry::new("", "").notes("", "restart the supervisor", ""),
-            Entry::new("", "timings"),
-            Entry::new("", "sessions").notes("", "for nodes that connect from now on", ""),
+            (Change::Refused, Entry::new("", "").notes("", "restart the supervisor", "")),
+            (Change::Live, Entry::new("", "timings")),
+            (
+                Change::ForNewSessions,
+                Entry::new("", "sessions").notes("", "for nodes that connect from now on", ""),
+            ),
         ];
-        let parts = ["supervisor", "timings", "sessions"];
-        let own = own.into_iter().zip(parts).map(|(entry, part)| with_keys(entry, part, &keys, &unset));
+        let own =
+            own.into_iter().map(|(part, entry)| {
+                with_settings::<Self>(entry, &keys, |change| {
+                    if change == part { live_or_refused(change) } else { None }
+                })
+            });
         let entries = self.group.iter().map(group).chain(self.node.iter().map(launch));
         let limits = self.tenant.iter().map(tenant).chain(self.service.iter().map(service));
         let limits = limits.chain(self.queue.iter().map(queue)).chain(self.schedule.iter().map(schedule));
@@ -317,25 +249,19 @@ mod tests {
     const WARD: &str = "[[ward]]\nname = \"w\"\ncommand = [\"x\"]\n";
 
     #[test]
-    fn the_table_lists_every_key_of_the_files() {
-        let entry = |text: &str| values(&toml::from_str::<NodeFile>(text).unwrap().ward[0]);
-        let group = toml::from_str::<GroupEntry>("name = \"g\"").unwrap();
-        for (parts, part) in [
-            (&["node"][..], values(&NodeFile::default())),
-            (&["supervisor", "timings", "sessions"], values(&SupervisorFile::default())),
-            (&["group"], values(&group)),
-            (&["tenant"], values(&toml::from_str::<TenantEntry>("name = \"t\"").unwrap())),
-            (&["service"], values(&toml::from_str::<ServiceEntry>("name = \"s\"").unwrap())),
-            (&["queue"], values(&toml::from_str::<QueueEntry>("name = \"q\"").unwrap())),
-            (&["ward", "ward that serves"], entry(WARD)),
-            (&["ward", "ward with notify"], entry(WARD)),
-            (&["ward", "ward without notify"], entry(WARD)),
-        ] {
-            for key in part.unwrap().as_object().unwrap().keys() {
-                let has = |(of, _, keys): &&(&str, _, &[&str])| parts.contains(of) && keys.contains(&&**key);
-                assert_eq!(ON_CHANGE.iter().filter(has).count(), 1, "{parts:?}: {key}");
+    fn each_key_says_what_a_change_does() {
+        fn check<T: Table + Serialize + serde::de::DeserializeOwned>(text: &str) {
+            let keys = values(&toml::from_str::<T>(text).unwrap()).unwrap();
+            for setting in T::settings().iter().filter(|it| keys.get(it.key).is_some()) {
+                assert!(setting.change.is_some(), "{}", setting.key);
             }
         }
+        check::<NodeFile>("");
+        check::<SupervisorFile>("");
+        check::<GroupEntry>("name = 'g'");
+        check::<TenantEntry>("name = 't'");
+        check::<ServiceEntry>("name = 's'");
+        check::<WardEntry>("name = 'w'\ncommand = 'x'");
     }
 
     #[test]

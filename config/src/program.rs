@@ -75,6 +75,10 @@ pub(crate) struct ProbeEntry {
 }
 
 impl ProbeEntry {
+    pub(crate) fn of_path(path: &str) -> Self {
+        Self { http: Some(path.to_owned()), ..Self::default() }
+    }
+
     /// The interval and the timeout.
     fn times(&self) -> (Duration, Duration) {
         let timeout = Duration::from_millis(if self.address.is_some() { 500 } else { 2_000 });

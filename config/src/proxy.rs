@@ -8,6 +8,8 @@ use serde::Deserialize;
 use wardkeep_client::{HedgeDelay, Replicated, ReplicatedBuilder, ReplicationPolicy};
 use wardkeep_proto::{patterns, protocol::http::check_paths};
 
+use crate::setting::settings;
+
 pub use super::values::{Protocol, parse_workers};
 use crate::{convert::with, value_schemas, values::duration};
 
@@ -17,134 +19,223 @@ pub const PROXY_ADDRESS: &str = "127.0.0.1:7600";
 /// In front of the name of a cookie, in `affinity`.
 pub const COOKIE: &str = "cookie:";
 
-/// The settings of a proxy. docs/reference/keys.md lists them.
-#[derive(Debug, Default, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, default)]
-pub struct ProxyFile {
-    /// What callers and members speak. Default: `"grpc"`; for `up`, what its wards speak.
-    pub protocol: Option<Protocol>,
-    /// The address for callers, as `host:port`. Default: `"127.0.0.1:7600"`.
-    #[serde(default, deserialize_with = "super::values::listen")]
-    pub listen: Option<String>,
-    /// The address for metrics.
-    #[serde(default, deserialize_with = "super::values::listen")]
-    pub http_listen: Option<String>,
-    /// The address for browsers, which speak gRPC-Web.
-    #[serde(default, deserialize_with = "super::values::listen")]
-    pub web_listen: Option<String>,
-    /// The origins of pages that may call, such as `https://app.example.com`.
-    pub allow_origins: Vec<String>,
-    /// Pages of `allow_origins` may send cookies and other credentials.
-    pub allow_credentials: bool,
-    /// Everyone who reaches the proxy calls with its rights, without TLS.
-    pub insecure: bool,
-    /// The address of the supervisor that knows the nodes. Default: as `--supervisor`; with `members`, none.
-    pub directory: Option<String>,
-    /// Servers: `HOST:PORT`, `unix:PATH` or `dns:///HOST:PORT`.
-    pub members: Vec<String>,
-    /// How many requests each of `members` handles at once. Further ones wait in one queue for the next free worker.
-    #[serde(deserialize_with = "super::values::workers")]
-    pub workers: Option<std::num::NonZeroU16>,
-    /// How long a request may wait for one of `workers`. Default: `"30s"`.
-    #[serde(with = "duration")]
-    #[schemars(schema_with = "value_schemas::duration")]
-    pub max_wait: Option<Duration>,
-    /// Use TLS for members, and trust the system's authorities.
-    pub member_tls: bool,
-    /// Use TLS for members, and trust the authority in this file.
-    pub member_ca: Option<PathBuf>,
-    /// The certificate to show to members.
-    pub member_cert: Option<PathBuf>,
-    /// The key of `member_cert`.
-    pub member_key: Option<PathBuf>,
-    /// The name in the certificates of members. Default: the host of each.
-    pub member_server_name: Option<String>,
-    /// Whether the health of members is checked. Default: `true`.
-    pub health_checks: Option<bool>,
-    /// Calls with the same value of this header go to the same member. For HTTP, also `cookie:NAME`, and each value is a session.
-    pub affinity: Option<String>,
-    /// For HTTP: `affinity` is only for a cache. Requests are hedged and retried elsewhere, and avoid a busy server.
-    pub loose_affinity: bool,
-    /// For HTTP: keep each visitor with one server, by a cookie of wardkeep's own.
-    pub sticky: bool,
-    /// Pass on calls to these gRPC services and HTTP wards only. Default: all gRPC services.
-    pub services: Vec<String>,
-    /// How to send calls that may be repeated. Default: `"hedged"`.
-    pub policy: Option<PolicyArg>,
-    /// Most attempts of one call. Default: `2`; for hedged, 4 while many attempts are slow; for quorum, 3.
-    pub attempts: Option<u32>,
-    /// The time until the next attempt. Default: it adapts; with more than 2 `attempts`, the 95th percentile;
-    /// for tied, `"2ms"`.
-    #[serde(with = "duration")]
-    #[schemars(schema_with = "value_schemas::duration")]
-    delay: Option<Duration>,
-    /// For a quorum: how many replies have to be equal. Default: more than half.
-    equal: Option<u32>,
-    /// The deadline of calls that have none.
-    #[serde(with = "duration")]
-    #[schemars(schema_with = "value_schemas::duration")]
-    pub default_deadline: Option<Duration>,
-    /// How long calls may take to finish at a shutdown or an upgrade. Default: `"30s"`. A shutdown with `--docker` gives writes 7s, and the rest 500ms.
-    #[serde(with = "duration")]
-    #[schemars(schema_with = "value_schemas::duration")]
-    pub grace: Option<Duration>,
-    /// A file with a gRPC service config.
-    pub service_config: Option<PathBuf>,
-    /// Patterns of methods without side effects, such as `*/Get*`. They are hedged and repeated. For HTTP: patterns of
-    /// paths, such as `/items/*`, whose `GET`s are hedged and repeated even if their address holds a token.
-    #[serde(deserialize_with = "super::values::patterns")]
-    #[schemars(schema_with = "value_schemas::list")]
-    pub safe: Vec<String>,
-    /// Patterns of methods that may be carried out more than once. They are retried when the earlier attempt has
-    /// certainly ended, and are not hedged.
-    #[serde(deserialize_with = "super::values::patterns")]
-    #[schemars(schema_with = "value_schemas::list")]
-    pub idempotent: Vec<String>,
-    /// The `.proto` files of members that have no reflection.
-    #[serde(deserialize_with = "super::values::list")]
-    #[schemars(schema_with = "value_schemas::list")]
-    pub proto: Vec<PathBuf>,
-    /// Folders with the imports of `proto`.
-    #[serde(deserialize_with = "super::values::list")]
-    #[schemars(schema_with = "value_schemas::list")]
-    pub proto_path: Vec<PathBuf>,
-    /// For HTTP: patterns of paths whose requests are never hedged or repeated, such as `/login/*`.
-    #[serde(deserialize_with = "super::values::patterns")]
-    #[schemars(schema_with = "value_schemas::list")]
-    pub once: Vec<String>,
-    /// For HTTP: the addresses or networks of the web servers in front, whose `X-Forwarded-*` headers are believed.
-    /// Default: 127.0.0.1 and ::1.
-    #[serde(deserialize_with = "super::values::optional_patterns")]
-    #[schemars(schema_with = "value_schemas::list")]
-    pub trusted_proxies: Option<Vec<String>>,
-    /// For HTTP: a member is ready when a GET of this path succeeds. A URL also names the `Host`. Default: when it has answered once.
-    pub probe: Option<String>,
-    /// For HTTP: the members speak HTTP/2, and not HTTP/1.1.
-    pub http2: bool,
-    /// For HTTP: slow uploads and downloads wait in a temporary file, so that they hold no worker. Default: `true`.
-    pub buffering: Option<bool>,
-    /// A file that gets a line for each request, or `"-"` for standard output.
-    pub access_log: Option<PathBuf>,
-    /// The format of those lines. Default: `"json"`.
-    pub access_log_format: Option<AccessLogFormat>,
-    /// Keep the queries of requests, in the access log and for `wardkeep requests`. They often have secrets.
-    pub log_queries: bool,
-    /// Repeat and refuse nothing by wardkeep's own judgement, and record what it would have done.
-    pub observe: bool,
-    /// Settings of single methods.
-    method: Vec<MethodEntry>,
-    /// For `up`: the HTTP wards of its own file that its entrance serves.
-    #[serde(skip)]
-    pub own_http_wards: Vec<String>,
-    /// In `up`: the wards of its file that the entrance serves, if nothing says which are public.
-    #[serde(skip)]
-    pub unnamed_wards: Vec<String>,
-    /// Where it keeps the directory, for a start without the supervisor.
-    #[serde(skip)]
-    pub directory_file: Option<PathBuf>,
-    /// It also listens on the ports of compose services, which may speak HTTP.
-    #[serde(skip)]
-    pub(crate) has_labelled_ports: bool,
+settings! {
+    /// The settings of a proxy. docs/reference/keys.md lists them.
+    #[derive(Debug, Default, Deserialize, JsonSchema)]
+    #[serde(deny_unknown_fields, default)]
+    pub struct ProxyFile {
+        /// How long a request may wait for one of `workers`. Default: `"30s"`.
+        #[serde(with = "duration")]
+        #[schemars(schema_with = "value_schemas::duration")]
+        pub max_wait: Option<Duration>;
+        /// Whether the health of members is checked. Default: `true`.
+        pub health_checks: Option<bool>;
+        /// The time until the next attempt. Default: it adapts; with more than 2 `attempts`, the 95th percentile;
+        /// for tied, `"2ms"`.
+        #[serde(with = "duration")]
+        #[schemars(schema_with = "value_schemas::duration")]
+        delay: Option<Duration>;
+        /// For a quorum: how many replies have to be equal. Default: more than half.
+        equal: Option<u32>;
+        /// The deadline of calls that have none.
+        #[serde(with = "duration")]
+        #[schemars(schema_with = "value_schemas::duration")]
+        pub default_deadline: Option<Duration>;
+        /// How long calls may take to finish at a shutdown or an upgrade. Default: `"30s"`. A shutdown with `--docker` gives writes 7s, and the rest 500ms.
+        #[serde(with = "duration")]
+        #[schemars(schema_with = "value_schemas::duration")]
+        pub grace: Option<Duration>;
+        /// Settings of single methods.
+        method: Vec<MethodEntry>;
+        /// For `up`: the HTTP wards of its own file that its entrance serves.
+        #[serde(skip)]
+        pub own_http_wards: Vec<String>;
+        /// In `up`: the wards of its file that the entrance serves, if nothing says which are public.
+        #[serde(skip)]
+        pub unnamed_wards: Vec<String>;
+        /// Where it keeps the directory, for a start without the supervisor.
+        #[serde(skip)]
+        pub directory_file: Option<PathBuf>;
+        /// It also listens on the ports of compose services, which may speak HTTP.
+        #[serde(skip)]
+        pub(crate) has_labelled_ports: bool;
+    }
+
+    /// The flags that only `proxy` has.
+    flags ProxyFlags, lists: Replace {
+        /// The address for callers, as `host:port`. Default: `"127.0.0.1:7600"`.
+        #[serde(default, deserialize_with = "super::values::listen")]
+        #[arg(long, value_name = "ADDR", help = "Address to listen on [default: 127.0.0.1:7600]")]
+        pub listen: Option<String>;
+        /// The address of the supervisor that knows the nodes. Default: as `--supervisor`; with `members`, none.
+        #[arg(long, value_name = "URL",
+            help = "Address of the supervisor that knows the nodes [default: as --supervisor; with --member none]")]
+        pub directory: Option<String>;
+        /// Servers: `HOST:PORT`, `unix:PATH` or `dns:///HOST:PORT`.
+        #[arg(long = "member", value_name = "ADDR",
+            help = "A server: HOST:PORT, `unix:PATH`, or `dns:///HOST:PORT` for all addresses of a name. With `SERVICE=` in front, it is for that gRPC service or HTTP host only. Can be repeated")]
+        pub members: Vec<String>;
+        /// How many requests each of `members` handles at once. Further ones wait in one queue for the next free worker.
+        #[serde(deserialize_with = "super::values::workers")]
+        #[arg(long, value_name = "N", value_parser = parse_workers,
+            help = "How many requests each member handles at once. Further ones wait in one queue")]
+        pub workers: Option<std::num::NonZeroU16>;
+        /// Use TLS for members, and trust the system's authorities.
+        #[arg(long)]
+        pub member_tls: bool;
+        /// Use TLS for members, and trust the authority in this file.
+        #[arg(long, value_name = "FILE",
+            help = "Use TLS for members, and trust the authority in this file (PEM)")]
+        pub member_ca: Option<PathBuf>;
+        /// The certificate to show to members.
+        #[arg(long, value_name = "FILE", help = "Certificate to show to members (PEM)")]
+        pub member_cert: Option<PathBuf>;
+        /// The key of `member_cert`.
+        #[arg(long, value_name = "FILE", help = "Key of that certificate (PEM)")]
+        pub member_key: Option<PathBuf>;
+        /// The name in the certificates of members. Default: the host of each.
+        #[arg(long, value_name = "NAME",
+            help = "Name in the certificates of members [default: the host of each]")]
+        pub member_server_name: Option<String>;
+        /// Calls with the same value of this header go to the same member. For HTTP, also `cookie:NAME`, and each value is a session.
+        #[arg(long, value_name = "HEADER",
+            help = "Send calls with the same value of this header to the same member. For HTTP, also cookie:NAME")]
+        pub affinity: Option<String>;
+        /// Pass on calls to these gRPC services and HTTP wards only. Default: all gRPC services.
+        #[arg(long = "service", value_name = "NAME",
+            help = "Pass on calls to this gRPC service or HTTP ward only. Can be repeated [default: all gRPC services]")]
+        pub services: Vec<String>;
+        /// How to send calls that may be repeated. Default: `"hedged"`.
+        #[arg(long, value_enum, help = "How to send calls that may be repeated [default: hedged]")]
+        pub policy: Option<PolicyArg>;
+        /// Most attempts of one call. Default: `2`; for hedged, 4 while many attempts are slow; for quorum, 3.
+        #[arg(short = 'n', long, value_name = "N",
+            help = "Most attempts of one call [default: 2; for hedged 4 while many are slow; for quorum 3]")]
+        pub attempts: Option<u32>;
+        /// Repeat and refuse nothing by wardkeep's own judgement, and record what it would have done.
+        #[arg(long)]
+        pub observe: bool;
+        /// A file with a gRPC service config.
+        #[arg(long, value_name = "FILE", help = "File with a gRPC service config (JSON, gRFC A6)")]
+        pub service_config: Option<PathBuf>;
+        /// The address for metrics.
+        #[serde(default, deserialize_with = "super::values::listen")]
+        #[arg(long, value_name = "ADDR",
+            help = "Address for metrics over HTTP, and for `wardkeep requests --proxy` [default: none]")]
+        pub http_listen: Option<String>;
+        /// The address for browsers, which speak gRPC-Web.
+        #[serde(default, deserialize_with = "super::values::listen")]
+        #[arg(long, value_name = "ADDR", help = "Address for browsers, which speak gRPC-Web [default: none]")]
+        pub web_listen: Option<String>;
+        /// The origins of pages that may call, such as `https://app.example.com`.
+        #[arg(long = "allow-origin", value_name = "URL",
+            help = "Let pages of this origin make calls, such as `https://app.example.com`. Can be repeated")]
+        pub allow_origins: Vec<String>;
+        /// Pages of `allow_origins` may send cookies and other credentials.
+        #[arg(long, help = "Let those pages send cookies and other credentials")]
+        pub allow_credentials: bool;
+        /// Everyone who reaches the proxy calls with its rights, without TLS.
+        #[arg(long, help = "Let everyone who reaches the proxy make calls with its rights, without TLS")]
+        pub insecure: bool;
+    }
+
+    /// The flags of `up` and `proxy` for methods.
+    flags MethodArgs, lists: Extend {
+        /// Patterns of methods without side effects, such as `*/Get*`. They are hedged and repeated. For HTTP: patterns of
+        /// paths, such as `/items/*`, whose `GET`s are hedged and repeated even if their address holds a token.
+        #[serde(deserialize_with = "super::values::patterns")]
+        #[schemars(schema_with = "value_schemas::list")]
+        #[arg(long, value_name = "PATTERNS", value_delimiter = ',', value_parser = pattern,
+            help = "Methods without side effects, such as '*/Get*,*/List*', or HTTP paths, such as '/items/*'. They are hedged and repeated")]
+        pub safe: Vec<String>;
+        /// Patterns of methods that may be carried out more than once. They are retried when the earlier attempt has
+        /// certainly ended, and are not hedged.
+        #[serde(deserialize_with = "super::values::patterns")]
+        #[schemars(schema_with = "value_schemas::list")]
+        #[arg(long, value_name = "PATTERNS", value_delimiter = ',', value_parser = pattern,
+            help = "Methods that change something, but may run more than once. They are retried, and not hedged")]
+        pub idempotent: Vec<String>;
+        /// The `.proto` files of members that have no reflection.
+        #[serde(deserialize_with = "super::values::list")]
+        #[schemars(schema_with = "value_schemas::list")]
+        #[arg(long, value_name = "FILE",
+            help = "A .proto file with services, for servers without reflection. Can be repeated")]
+        pub proto: Vec<PathBuf>;
+        /// Folders with the imports of `proto`.
+        #[serde(deserialize_with = "super::values::list")]
+        #[schemars(schema_with = "value_schemas::list")]
+        #[arg(short = 'I', long, value_name = "DIR",
+            help = "A folder with files that those import. Can be repeated")]
+        pub proto_path: Vec<PathBuf>;
+    }
+
+    /// The flags of `up` and `proxy` for HTTP.
+    flags HttpArgs, lists: Extend {
+        /// What callers and members speak. Default: `"grpc"`; for `up`, what its wards speak.
+        #[arg(long, value_enum, hide_possible_values = true, value_name = "grpc|http", help_heading = "HTTP",
+            help = "What callers and servers speak [default: grpc]")]
+        pub protocol: Option<Protocol>;
+        /// For HTTP: patterns of paths whose requests are never hedged or repeated, such as `/login/*`.
+        #[serde(deserialize_with = "super::values::patterns")]
+        #[schemars(schema_with = "value_schemas::list")]
+        #[arg(long, value_name = "PATTERNS", value_delimiter = ',', value_parser = path_pattern, help_heading = "HTTP",
+            help = "Paths whose GET changes something, such as '/login/*'. They are never hedged, repeated or shadowed")]
+        pub once: Vec<String>;
+        /// For HTTP: keep each visitor with one server, by a cookie of wardkeep's own.
+        #[arg(long, help_heading = "HTTP",
+            help = "Keep each visitor with one server, by a cookie of wardkeep's own")]
+        pub sticky: bool;
+        /// For HTTP: `affinity` is only for a cache. Requests are hedged and retried elsewhere, and avoid a busy server.
+        #[arg(long, help_heading = "HTTP",
+            help = "Use --affinity only for a cache: hedge and retry elsewhere, and avoid a busy server")]
+        pub loose_affinity: bool;
+        /// For HTTP: slow uploads and downloads wait in a temporary file, so that they hold no worker. Default: `true`.
+        #[arg(long = "no-buffering", num_args = 0, default_missing_value = "false", hide_possible_values = true, help_heading = "HTTP",
+            help = "Pass slow uploads and downloads on as they come, and keep none in a temporary file")]
+        pub buffering: Option<bool>;
+        /// For HTTP: a member is ready when a GET of this path succeeds. A URL also names the `Host`. Default: when it has answered once.
+        #[arg(long, value_name = "PATH", help_heading = "HTTP",
+            help = "A server is ready when a GET of this path succeeds. A URL also names the Host [default: when it has answered once]")]
+        pub probe: Option<String>;
+        /// For HTTP: the members speak HTTP/2, and not HTTP/1.1.
+        #[arg(long, help_heading = "HTTP", help = "The servers speak HTTP/2, and not HTTP/1.1")]
+        pub http2: bool;
+        /// For HTTP: the addresses or networks of the web servers in front, whose `X-Forwarded-*` headers are believed.
+        /// Default: 127.0.0.1 and ::1.
+        #[serde(deserialize_with = "super::values::optional_patterns")]
+        #[schemars(schema_with = "value_schemas::list")]
+        #[arg(long = "trusted-proxy", value_name = "ADDR", value_delimiter = ',', help_heading = "HTTP",
+            help = "Believe the X-Forwarded-* headers of this address or network, such as 10.0.0.0/8. Can be repeated [default: 127.0.0.1 and ::1]")]
+        pub trusted_proxies: Option<Vec<String>>;
+    }
+
+    /// The flags of `up` and `proxy` for the access log.
+    flags AccessLogArgs, lists: Replace {
+        /// A file that gets a line for each request, or `"-"` for standard output.
+        #[arg(long, value_name = "FILE", help_heading = "Access log",
+            help = "Write a line for each request to this file, or with - to standard output")]
+        pub access_log: Option<PathBuf>;
+        /// The format of those lines. Default: `"json"`.
+        #[arg(long, value_enum, hide_possible_values = true, value_name = "json|combined", help_heading = "Access log",
+            help = "Format of those lines [default: json]")]
+        pub access_log_format: Option<AccessLogFormat>;
+        /// Keep the queries of requests, in the access log and for `wardkeep requests`. They often have secrets.
+        #[arg(long, help_heading = "Access log",
+            help = "Keep the queries of requests, also for `wardkeep requests`. They often have secrets")]
+        pub log_queries: bool;
+    }
+}
+
+fn path_pattern(text: &str) -> Result<String, String> {
+    let pattern = text.trim().to_owned();
+    check_paths(std::slice::from_ref(&pattern)).map(|()| pattern)
+}
+
+fn pattern(text: &str) -> Result<String, String> {
+    let pattern = text.trim().to_owned();
+    let is_path = pattern.starts_with('/');
+    let check = if is_path { check_paths } else { patterns::check };
+    check(std::slice::from_ref(&pattern)).map(|()| pattern)
 }
 
 /// Formats of the access log.
@@ -300,11 +391,12 @@ impl ProxyFile {
         if self.is_http() { Vec::new() } else { [&self.safe[..], &self.idempotent].concat() }
     }
 
-    /// Adds the trusted proxies of flags.
-    pub fn trust(&mut self, proxies: &[String]) {
-        if !proxies.is_empty() {
-            self.trusted_proxies.get_or_insert_default().extend_from_slice(proxies);
+    /// Adds the flags for HTTP. Trusted proxies are added to those of the file, although an empty list differs from none there.
+    pub fn add_http_flags(&mut self, mut flags: HttpArgs) {
+        if let Some(proxies) = flags.trusted_proxies.take() {
+            self.trusted_proxies.get_or_insert_default().extend(proxies);
         }
+        flags.add_to(self);
     }
 
     /// The patterns of HTTP paths that are safe even with a token.

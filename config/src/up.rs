@@ -73,8 +73,10 @@ pub struct Source {
     pub once: Vec<String>,
     /// What the entrance speaks, if a flag says that.
     pub protocol: Option<Protocol>,
-    /// Keys of the node and of `[supervisor]` that flags set, and those of `[proxy]` as `proxy.KEY`.
+    /// Keys of the node and of `[supervisor]` that flags set.
     pub given: Vec<&'static str>,
+    /// The same for `[proxy]`.
+    pub given_for_proxy: Vec<&'static str>,
 }
 
 /// The settings of the three daemons.
@@ -170,7 +172,8 @@ impl Source {
         let with_key = |entry: Entry, (key, value): (&String, &toml::Value)| {
             entry.key(format!("proxy.{key}"), ConfigEffect::Live, value.to_string())
         };
-        of_supervisor.entries.push(proxy_keys.iter().fold(entry, with_key).overriding(&self.given));
+        let overridden = self.given_for_proxy.iter().map(|key| format!("proxy.{key}"));
+        of_supervisor.entries.push(proxy_keys.iter().fold(entry, with_key).overriding(overridden));
         let may_have_others = *machine != Machine::Alone || supervisor.store_secret_file.is_some();
         add_rules_of_fleet(&mut of_supervisor, may_have_others, &node, &proxy);
         warn_of_values(path, text);

@@ -123,6 +123,11 @@ pub(super) fn workers<'de, D: Deserializer<'de>>(
     workers.map(Some).map_err(|why| serde::de::Error::custom(format!("workers: {why}")))
 }
 
+/// A duration as `config apply` shows it.
+pub(crate) fn shown(time: std::time::Duration) -> String {
+    humantime::format_duration(time).to_string()
+}
+
 /// Durations as text, such as `"500ms"`.
 pub(crate) mod duration {
     use std::time::Duration;

@@ -6,32 +6,15 @@ use std::{
 };
 
 use wardkeep_config::{
-    containers::{Keys, Labelled},
+    containers::{Keys, Labelled, PREFIX, label_names},
+    label::truth,
     proxy::Protocol,
 };
 use wardkeep_node::containers::Engine;
 
 use super::container::{Known, OURS};
 
-const PREFIX: &str = "wardkeep.";
 const KINDS: [&str; 3] = ["http", "grpc", "watch"];
-const OTHERS: [&str; 15] = [
-    "safe",
-    "idempotent",
-    "services",
-    "once",
-    "hosts",
-    "probe",
-    "http2",
-    "workers",
-    "sticky",
-    "stop_first",
-    "accept_changes",
-    "keep_old_assets",
-    "release_command",
-    "release_timeout",
-    "release_with",
-];
 
 const DEPENDS_ON: &str = "com.docker.compose.depends_on";
 
@@ -44,23 +27,6 @@ pub struct Description {
     pub(super) is_ignored: bool,
     pub(super) problem: Option<String>,
     pub(super) keys: Keys,
-}
-
-fn truth(name: &str, value: &str) -> Result<bool, String> {
-    value
-        .to_ascii_lowercase()
-        .parse()
-        .map_err(|_| format!("{PREFIX}{name} is {value:.40?}; write \"true\" or \"false\""))
-}
-
-/// Splits a command as Compose does.
-fn words(text: &str) -> Result<Vec<String>, String> {
-    let words = shlex::split(text)
-        .ok_or_else(|| format!("{PREFIX}release_command has a quote that is not closed"))?;
-    if words.iter().any(|word| ["&&", "||", "|", ";", ">", "<"].contains(&word.as_str())) {
-        return Err(format!("{PREFIX}release_command runs without a shell; for one, write sh -c '...'"));
-    }
-    Ok(words)
 }
 
 /// An entry of `depends_on`.
@@ -103,14 +69,15 @@ impl Description {
         let ours = BTreeMap::from_iter(
             ours.filter_map(|(name, value)| Some((name.strip_prefix(PREFIX)?, value.trim()))),
         );
-        if ours.iter().all(|(name, value)| *name == "watch" && truth(name, value) == Ok(false)) {
+        if ours.iter().all(|(name, value)| *name == "watch" && truth(value) == Ok(false)) {
             return None;
         }
-        let unknown = ours.keys().find(|name| !KINDS.contains(name) && !OTHERS.contains(name)).map(|name| {
+        let others = label_names();
+        let unknown = ours.keys().find(|name| !KINDS.contains(name) && !others.contains(name)).map(|name| {
             format!(
                 "there is no label {PREFIX}{name:.40}, only {PREFIX}{}, .{}",
                 KINDS.join(", ."),
-                OTHERS.join(", .")
+                others.join(", .")
             )
         });
         let before = before.filter(|it| it.port.is_some());
@@ -139,7 +106,13 @@ impl Description {
     }
 
     fn parse(service: &str, labels: &BTreeMap<&str, &str>) -> Result<Self, String> {
-        let is_set = |name| labels.get(name).map_or(Ok(false), |value| truth(name, value));
+        let with_text = |name| Some((name, (*labels.get(name)?).to_owned()));
+        let others = BTreeMap::from_iter(label_names().into_iter().filter_map(with_text));
+        let is_watched = || {
+            labels
+                .get("watch")
+                .map_or(Ok(false), |text| truth(text).map_err(|why| format!("{PREFIX}watch {why}")))
+        };
         let port = |name: &str, value: &str| {
             let port = value.parse().ok().filter(|port| *port > 0);
             port.ok_or_else(|| {
@@ -154,47 +127,17 @@ impl Description {
             }
             (Some(value), None) => Some((Protocol::Http, port("http", value)?)),
             (None, Some(value)) => Some((Protocol::Grpc, port("grpc", value)?)),
-            (None, None) => {
-                match OTHERS.iter().find(|name| labels.contains_key(*name) && **name != "release_with") {
-                    None if is_set("watch")? || labels.contains_key("release_with") => None,
-                    other => {
-                        return Err(format!(
-                            "{PREFIX}{} needs {PREFIX}http or {PREFIX}grpc",
-                            other.unwrap_or(&"watch")
-                        ));
-                    }
+            (None, None) => match others.keys().find(|name| **name != "release_with") {
+                None if is_watched()? || labels.contains_key("release_with") => None,
+                other => {
+                    return Err(format!(
+                        "{PREFIX}{} needs {PREFIX}http or {PREFIX}grpc",
+                        other.unwrap_or(&"watch")
+                    ));
                 }
-            }
+            },
         };
-        let list = |name| {
-            let items = labels.get(name).into_iter().flat_map(|value| value.split([',', ' ', '\n']));
-            Vec::from_iter(items.filter(|item| !item.is_empty()).map(str::to_owned))
-        };
-        let workers =
-            labels.get("workers").map(|text| wardkeep_config::proxy::parse_workers(text)).transpose();
-        let time = |name| {
-            let time = labels.get(name).map(|text| humantime::parse_duration(text)).transpose();
-            time.map_err(|_| format!("{PREFIX}{name} is no duration; write one such as \"30s\""))
-        };
-        let keys = Keys {
-            workers: workers.map_err(|why| format!("{PREFIX}workers: {why}"))?,
-            protocol: port.map(|(protocol, _)| protocol),
-            http2: is_set("http2")?,
-            sticky: is_set("sticky")?,
-            stop_first: labels.contains_key("stop_first").then(|| is_set("stop_first")).transpose()?,
-            probe: labels.get("probe").map(|path| (*path).to_owned()),
-            safe: list("safe"),
-            idempotent: list("idempotent"),
-            services: list("services"),
-            once: list("once"),
-            hosts: list("hosts"),
-            after: Vec::new(),
-            accept_changes: list("accept_changes"),
-            keep_old_assets: time("keep_old_assets")?,
-            release_command: labels.get("release_command").map(|text| words(text)).transpose()?,
-            release_timeout: time("release_timeout")?,
-            release_with: labels.get("release_with").map(|name| (*name).to_owned()),
-        };
+        let keys = Keys { protocol: port.map(|(protocol, _)| protocol), after: Vec::new(), labels: others };
         keys.check(service)?;
         Ok(Self { port, keys, ..Self::default() })
     }
@@ -222,11 +165,10 @@ mod tests {
         assert_eq!([read(""), read("watch=false"), read("deploy.tag=shop")], [None, None, None]);
         assert_eq!(read("watch=True"), Some(Description::default()));
         let web = read("http= 8000;once=/login/*, /reset/*;probe=/healthz").unwrap();
-        assert_eq!((web.port, web.keys.once.len(), web.problem), (Some((Protocol::Http, 8000)), 2, None));
-        assert!(read("http=80;sticky=true").unwrap().keys.sticky);
+        assert_eq!((web.port, web.keys.labels.len(), web.problem), (Some((Protocol::Http, 8000)), 2, None));
         let worker = read("release_with=shop").unwrap();
         assert_eq!(
-            (worker.port, worker.keys.release_with, worker.problem),
+            (worker.port, worker.keys.labels.get("release_with").cloned(), worker.problem),
             (None, Some("shop".into()), None)
         );
         let misspelt = read("grpc=50051;save=*/Get*").unwrap();

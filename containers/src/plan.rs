@@ -73,7 +73,8 @@ impl Project {
         if name != old.tag() {
             notes.push(format!("Unless the compose file names {name}, the next `docker compose up -d` goes back to its image."));
         }
-        let has_command = self.description(service).is_some_and(|it| it.keys.release_command.is_some());
+        let has_command =
+            self.description(service).is_some_and(|it| it.keys.labels.contains_key("release_command"));
         let shares_image = |it: &Known| {
             it.image() != image
                 && (it.image() == old.image() || repository(it.tag()) == repository(old.tag()))
@@ -91,7 +92,8 @@ impl Project {
         let has_new_image =
             |it: &Known| matches!(self.tagged.get(it.tag()), Some(Some(tagged)) if tagged != it.image());
         let is_released_too = |other: &str| {
-            self.description(other).is_some_and(|it| it.keys.release_with.as_deref() == Some(service))
+            self.description(other)
+                .is_some_and(|it| it.keys.labels.get("release_with").is_some_and(|it| it == service))
         };
         let is_left = |other: &str, it: &Known| {
             !tasks.contains(other) && !is_released_too(other) && (shares_image(it) || has_new_image(it))

@@ -39,17 +39,10 @@ impl Entry {
         self
     }
 
-    /// Removes keys whose values are set elsewhere, such as by a flag.
-    #[must_use]
-    pub fn without(mut self, keys: &[&str]) -> Self {
-        self.keys.retain(|key, _| !keys.contains(&key.as_str()));
-        self
-    }
-
     /// Marks keys that the flags of the same names set. A change to one is listed, and has no effect.
     #[must_use]
-    pub fn overriding(mut self, keys: &[&str]) -> Self {
-        self.overridden.extend(keys.iter().map(|key| (*key).to_owned()));
+    pub fn overriding(mut self, keys: impl IntoIterator<Item = impl ToString>) -> Self {
+        self.overridden.extend(keys.into_iter().map(|key| key.to_string()));
         self
     }
 
@@ -262,8 +255,6 @@ mod tests {
             "nothing was changed: listen cannot be changed while it runs: restart the node"
         );
         assert_eq!(refusal(&diff(&file("a:1"), &file("a:1"))), None);
-        let given = |listen: &str| file(listen).map(|entry| entry.without(&["listen"]));
-        assert!(diff(&given("a:1"), &given("a:2")).is_empty(), "a flag sets this key");
     }
 
     #[test]

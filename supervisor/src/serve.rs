@@ -151,18 +151,8 @@ async fn run_with_reload<T>(daemon: impl Future<Output = T>, reload: impl AsyncF
 pub fn supervisor(args: ServeSupervisor, log_args: &LogArgs) -> LocalBoxFuture<'_, Result<(), ServeError>> {
     // Boxed so that this code is compiled here, and not once more in each crate that calls it.
     Box::pin(async move {
-        let given = given(&[
-            ("listen", args.listen.is_some()),
-            ("http_listen", args.http_listen.is_some()),
-            ("data_dir", args.data_dir.is_some()),
-            ("store", args.store.store.is_some()),
-            ("store_password_file", args.store.store_password_file.is_some()),
-            ("store_secret_file", args.store.store_secret_file.is_some()),
-            ("advertise", args.advertise.is_some()),
-            ("insecure", args.insecure),
-            ("public_metrics", args.public_metrics),
-        ]);
-        let (file, configuration) = match &args.config {
+        let given = [args.keys.given(), args.store.given()].concat();
+        let (mut file, configuration) = match &args.config {
             Some(path) => config::supervisor(path, &given).map_err(ServeError::Usage)?,
             None => Default::default(),
         };
@@ -182,7 +172,10 @@ pub fn supervisor(args: ServeSupervisor, log_args: &LogArgs) -> LocalBoxFuture<'
             builder =
                 builder.configured(name, configuration, move || Ok(config::supervisor(&read, &given)?.1));
         }
-        let bound = bind_supervisor(builder, args, file, str::to_owned, &mut shutdown);
+        builder.join_secrets = args.join_secrets;
+        args.keys.add_to(&mut file);
+        args.store.add_to(&mut file);
+        let bound = bind_supervisor(builder, file, &args.tls_dir, str::to_owned, &mut shutdown);
         let Some(supervisor) = bound.await? else { return Ok(()) };
         let reload = supervisor.reload();
         let result = run_with_reload(supervisor.run_until(shutdown), async || reload.notify_one()).await;
@@ -195,28 +188,22 @@ pub fn supervisor(args: ServeSupervisor, log_args: &LogArgs) -> LocalBoxFuture<'
 /// Returns `None` if `shutdown` completes while it waits for its store.
 async fn bind_supervisor(
     builder: SupervisorBuilder,
-    args: ServeSupervisor,
     file: SupervisorFile,
+    tls_dir: &Path,
     choose: fn(&str) -> String,
     shutdown: impl Future<Output = ()>,
 ) -> Result<Option<Supervisor>, ServeError> {
-    let (mut builder, listen) = (builder.seed(u64::from(std::process::id())), args.listen.or(file.listen));
-    builder = with(builder, args.data_dir.or(file.data_dir), SupervisorBuilder::data_dir);
-    builder.join_secrets = args.join_secrets;
-    let advertise = args.advertise.or(file.advertise);
-    let mut authority = AuthorityFile::of(&args.tls_dir);
+    let SupervisorFile { listen, advertise, store, store_password_file, store_secret_file, .. } = file;
+    let mut builder = builder.seed(u64::from(std::process::id()));
+    builder = with(builder, file.data_dir, SupervisorBuilder::data_dir);
+    let mut authority = AuthorityFile::of(tls_dir);
     let mut default = config::file::SUPERVISOR_ADDRESS.to_owned();
-    let shared = StoreArgs {
-        store: args.store.store.or(file.store),
-        store_password_file: args.store.store_password_file.or(file.store_password_file),
-        store_secret_file: args.store.store_secret_file.or(file.store_secret_file),
-    };
+    let shared = StoreArgs { store, store_password_file, store_secret_file };
     if let Some(url) = &shared.store {
         let mut store = SharedStore::at(url, shared.store_password_file.as_deref())?;
         let meanwhile = || {
-            let own =
-                Credentials::open(&args.tls_dir).ok().filter(|it| it.identity().role() == Role::Supervisor);
-            let own = own.filter(|_| !args.insecure && !file.insecure).map(|it| Arc::new(it) as Arc<dyn Tls>);
+            let own = Credentials::open(tls_dir).ok().filter(|it| it.identity().role() == Role::Supervisor);
+            let own = own.filter(|_| !file.insecure).map(|it| Arc::new(it) as Arc<dyn Tls>);
             let default =
                 if own.is_some() { all_addresses(&default, advertise.as_deref()) } else { default.clone() };
             (listen.clone().unwrap_or_else(|| choose(&default)), own)
@@ -229,8 +216,7 @@ async fn bind_supervisor(
         store = with(store, file.lease, SharedStore::lease);
         store = with(store, advertise.clone(), SharedStore::advertise);
         let secret_file = &shared.store_secret_file;
-        let local =
-            std::mem::replace(&mut authority, store.authority(&args.tls_dir, secret_file.as_deref())?);
+        let local = std::mem::replace(&mut authority, store.authority(tls_dir, secret_file.as_deref())?);
         if local.exists() && !authority.exists() {
             return Err(ServeError::Usage(format!(
                 "the authority is in {}, where other supervisors cannot use it; move it with `wardkeep store export` \
@@ -240,13 +226,13 @@ async fn bind_supervisor(
         }
         builder = builder.store(store);
     }
-    if !builder.join_secrets.is_empty() && (args.insecure || file.insecure || !authority.exists()) {
+    if !builder.join_secrets.is_empty() && (file.insecure || !authority.exists()) {
         let why = "--join-secret needs an authority; run `wardkeep tls init` first, and leave out --insecure";
         return Err(ServeError::Usage(why.to_owned()));
     }
-    if args.insecure || file.insecure {
+    if file.insecure {
         builder = builder.insecure();
-    } else if authority.exists() || credentials(&args.tls_dir, Role::Supervisor)?.is_some() {
+    } else if authority.exists() || credentials(tls_dir, Role::Supervisor)?.is_some() {
         default = all_addresses(
             authority.read().as_ref().map_or(config::file::SUPERVISOR_ADDRESS, |it| it.address()),
             advertise.as_deref(),
@@ -254,18 +240,18 @@ async fn bind_supervisor(
         let is_shared = shared.store.is_some() && authority.exists();
         builder = builder.tls_of(authority)?;
         if !is_shared {
-            store_pointer::remove(&args.tls_dir);
-        } else if let Err(error) = store_pointer::write(&args.tls_dir, &shared) {
+            store_pointer::remove(tls_dir);
+        } else if let Err(error) = store_pointer::write(tls_dir, &shared) {
             tracing::warn!(
                 "`wardkeep tls` needs --store, because {} cannot be written: {error}",
-                args.tls_dir.display()
+                tls_dir.display()
             );
         }
     }
-    if args.public_metrics || file.public_metrics {
+    if file.public_metrics {
         builder = builder.public_metrics();
     }
-    builder = match args.http_listen.or(file.http_listen) {
+    builder = match file.http_listen {
         None => builder.http_if_free(config::file::HTTP_ADDRESS),
         Some(off) if off == "off" => builder,
         Some(address) => builder.http(address),
@@ -306,11 +292,6 @@ fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }
 
-/// The configuration keys that flags or the environment override.
-fn given(keys: &[(&'static str, bool)]) -> Vec<&'static str> {
-    keys.iter().filter(|(_, given)| *given).map(|(key, _)| *key).collect()
-}
-
 /// Runs the guard of `up --docker` until its container ends.
 ///
 /// # Errors
@@ -326,18 +307,15 @@ pub fn engine_guard() -> LocalBoxFuture<'static, Result<(), ServeError>> {
 pub fn node(args: ServeNode, log_args: &LogArgs) -> LocalBoxFuture<'_, Result<(), ServeError>> {
     // Boxed so that this code is compiled here, and not once more in each crate that calls it.
     Box::pin(async move {
-        let given = given(&[
-            ("name", args.name.is_some()),
-            ("listen", args.listen.is_some()),
-            ("supervisor", args.supervisor.is_some()),
-            ("insecure", args.insecure),
-            ("observe", args.observe),
-        ]);
-        let (of_flag, tls_dir, is_insecure) = (args.name.clone(), args.tls_dir.clone(), args.insecure);
+        let mut given = args.keys.given();
+        given.extend(args.supervisor.is_some().then_some("supervisor"));
+        let flags = args.keys.clone();
+        let tls_dir = args.tls_dir.clone();
         let name_of = move |file: &NodeFile| {
             let own = Credentials::open(&tls_dir).ok().map(|it| it.identity());
-            let certified = own.filter(|it| it.role() == Role::Node && !is_insecure && !file.insecure);
-            let name = of_flag.as_deref().or(file.name.as_deref()).or(certified.as_ref().map(|it| it.name()));
+            let certified = own.filter(|it| it.role() == Role::Node && !flags.insecure && !file.insecure);
+            let name =
+                flags.name.as_deref().or(file.name.as_deref()).or(certified.as_ref().map(|it| it.name()));
             name.unwrap_or("{hostname}").replace("{hostname}", machine_name())
         };
         let (mut file, configuration) = match &args.config {
@@ -346,13 +324,13 @@ pub fn node(args: ServeNode, log_args: &LogArgs) -> LocalBoxFuture<'_, Result<()
                 .map_err(ServeError::Usage)?,
             None => Default::default(),
         };
-        file.observe |= args.observe;
+        args.keys.add_to(&mut file);
         let telemetry = log("wardkeep-node", log_args)?;
         let shutdown = shutdown_signal();
         let mut upgrades = Upgrades::new(args.config.clone(), None);
-        let name = args.name.or(file.name.clone()).map(|name| name.replace("{hostname}", machine_name()));
+        let name = file.name.as_ref().map(|name| name.replace("{hostname}", machine_name()));
         let tls = match &args.token_file {
-            _ if args.insecure || file.insecure => None,
+            _ if file.insecure => None,
             Some(token) if !args.check => {
                 Some(join_if_needed(token, name.as_deref().unwrap_or(machine_name()), &args.tls_dir).await?)
             }
@@ -381,10 +359,10 @@ pub fn node(args: ServeNode, log_args: &LogArgs) -> LocalBoxFuture<'_, Result<()
                 Ok(config::node_named(&read, &config::input::file(&read)?, &given, &name_of)?.1)
             });
         }
-        if args.insecure || file.insecure {
+        if file.insecure {
             builder = builder.insecure();
         }
-        let listen = args.listen.or(file.listen).unwrap_or(default);
+        let listen = file.listen.unwrap_or(default);
         if args.check {
             builder.check(&listen).await?;
             upgrade::pass_check();
@@ -464,46 +442,16 @@ pub fn proxy(
             .transpose()
             .map_err(ServeError::Usage)?
             .unwrap_or_default();
-        let either = |flags: Vec<String>, keys| if flags.is_empty() { keys } else { flags };
+        file.directory = global.supervisor.or(file.directory);
+        args.keys.add_to(&mut file);
+        args.methods.add_to(&mut file);
         args.access_log.add_to(&mut file);
-        file.listen = args.listen.or(file.listen);
-        file.http_listen = args.http_listen.or(file.http_listen);
-        file.web_listen = args.web_listen.or(file.web_listen);
-        file.policy = args.policy.or(file.policy);
-        file.attempts = args.attempts.or(file.attempts);
-        file.service_config = args.service_config.or(file.service_config);
-        file.services = either(args.services, file.services);
-        file.members = either(args.members, file.members);
-        file.workers = args.workers.or(file.workers);
-        file.safe.extend(args.methods.safe);
-        file.idempotent.extend(args.methods.idempotent);
-        file.proto.extend(args.methods.proto);
-        file.proto_path.extend(args.methods.proto_path);
-        file.protocol = args.http.protocol.or(file.protocol);
-        file.once.extend(args.http.once);
-        file.trust(&args.http.trusted_proxies);
-        file.probe = args.http.probe.or(file.probe);
-        file.http2 |= args.http.http2;
-        file.sticky |= args.http.sticky;
-        file.loose_affinity |= args.http.loose_affinity;
-        if args.http.no_buffering {
-            file.buffering = Some(false);
-        }
-        file.member_tls |= args.member_tls;
-        file.member_ca = args.member_ca.or(file.member_ca);
-        file.member_cert = args.member_cert.or(file.member_cert);
-        file.member_key = args.member_key.or(file.member_key);
-        file.member_server_name = args.member_server_name.or(file.member_server_name);
-        file.affinity = args.affinity.or(file.affinity);
-        file.allow_origins = either(args.allow_origins, file.allow_origins);
+        file.add_http_flags(*args.http);
+
         let tls_dir = global.tls_dir.unwrap_or_default();
         let joins = args.token_file.is_some() || has_certificate(&tls_dir);
-        let directory =
-            args.directory.or(global.supervisor).or(file.directory).map(|text| addresses(&text, joins));
+        let directory = file.directory.map(|text| addresses(&text, joins));
         file.directory = directory.transpose().map_err(|wrong| ServeError::Usage(wrong.message))?;
-        file.insecure |= args.insecure;
-        file.observe |= args.observe;
-        file.allow_credentials |= args.allow_credentials;
         // Otherwise the warnings come when the channel is built.
         let _warnings = args.check.then(|| log("wardkeep-proxy", log_args)).transpose()?;
         let channel = proxy::check(&file, joins).map_err(ServeError::Usage)?;

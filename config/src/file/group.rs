@@ -4,53 +4,63 @@ use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use wardkeep_steward::{AutoShutdown, Escalate, Restart, Strategy};
+use wardkeep_steward::{AutoShutdown, Escalate, GroupSpec, Restart, Strategy};
 
-use crate::{value_schemas, values::duration};
+use crate::{
+    setting::settings,
+    value_schemas,
+    values::{duration, shown},
+};
 
-/// A `[[group]]` in either file.
-#[derive(Debug, Deserialize, JsonSchema, Serialize)]
-#[serde(deny_unknown_fields)]
-pub struct GroupEntry {
-    /// The name that wards have in `group`.
-    #[serde(skip_serializing)]
-    pub(crate) name: String,
-    /// Which members are restarted when one fails. Default: `"one_for_one"`.
-    #[serde(default, with = "StrategyWord")]
-    pub(crate) strategy: Strategy,
-    /// Most restarts in `period`. After more, the steward gives up on the group for a while. Default: `5`.
-    pub(crate) intensity: Option<u32>,
-    /// The time in which restarts are counted. Default: `"30s"`.
-    #[serde(default, with = "duration")]
-    #[schemars(schema_with = "value_schemas::duration")]
-    pub(crate) period: Option<Duration>,
-    /// The pause before the second restart in a row. Default: `"200ms"`.
-    #[serde(default, with = "duration")]
-    #[schemars(schema_with = "value_schemas::duration")]
-    pub(crate) backoff_first: Option<Duration>,
-    /// The longest pause before a restart. Default: `"30s"`.
-    #[serde(default, with = "duration")]
-    #[schemars(schema_with = "value_schemas::duration")]
-    pub(crate) backoff_max: Option<Duration>,
-    /// After this time without a failure, the pauses start again from the shortest. Default: `"1m"`.
-    #[serde(default, with = "duration")]
-    #[schemars(schema_with = "value_schemas::duration")]
-    pub(crate) backoff_reset: Option<Duration>,
-    /// The group that this one is a member of.
-    pub(crate) parent: Option<String>,
-    /// Whether the parent restarts the group when it ends. Default: `"permanent"`.
-    #[serde(default, with = "RestartWord")]
-    pub(crate) restart: Restart,
-    /// Its end counts for its parent's `auto_shutdown`.
-    #[serde(default)]
-    pub(crate) significant: bool,
-    /// Stops the group when any or all of its significant members have ended. Default: `"never"`.
-    #[serde(default, with = "AutoShutdownWord")]
-    pub(crate) auto_shutdown: AutoShutdown,
-    /// What happens when the steward gives up on a group without a parent: its node is restarted, or the
-    /// group is quarantined at once. Default: `"node"`.
-    #[serde(default, with = "EscalateWord")]
-    pub(crate) escalate: Escalate,
+settings! {
+    /// A `[[group]]` in either file.
+    #[derive(Debug, Deserialize, JsonSchema, Serialize)]
+    #[serde(deny_unknown_fields)]
+    pub struct GroupEntry {
+        /// The name that wards have in `group`.
+        #[serde(skip_serializing)]
+        pub(crate) name: String;
+        /// Which members are restarted when one fails. Default: `"one_for_one"`.
+        #[serde(default, with = "StrategyWord")]
+        pub(crate) strategy: Strategy => Live;
+        /// Most restarts in `period`. After more, the steward gives up on the group for a while. Default: `5`.
+        pub(crate) intensity: Option<u32> = defaults().intensity => Live;
+        /// The time in which restarts are counted. Default: `"30s"`.
+        #[serde(default, with = "duration")]
+        #[schemars(schema_with = "value_schemas::duration")]
+        pub(crate) period: Option<Duration> = shown(defaults().period) => Live;
+        /// The pause before the second restart in a row. Default: `"200ms"`.
+        #[serde(default, with = "duration")]
+        #[schemars(schema_with = "value_schemas::duration")]
+        pub(crate) backoff_first: Option<Duration> = shown(defaults().backoff.first) => Live;
+        /// The longest pause before a restart. Default: `"30s"`.
+        #[serde(default, with = "duration")]
+        #[schemars(schema_with = "value_schemas::duration")]
+        pub(crate) backoff_max: Option<Duration> = shown(defaults().backoff.max) => Live;
+        /// After this time without a failure, the pauses start again from the shortest. Default: `"1m"`.
+        #[serde(default, with = "duration")]
+        #[schemars(schema_with = "value_schemas::duration")]
+        pub(crate) backoff_reset: Option<Duration> = shown(defaults().backoff.reset) => Live;
+        /// The group that this one is a member of.
+        pub(crate) parent: Option<String> => Live;
+        /// Whether the parent restarts the group when it ends. Default: `"permanent"`.
+        #[serde(default, with = "RestartWord")]
+        pub(crate) restart: Restart => Live;
+        /// Its end counts for its parent's `auto_shutdown`.
+        #[serde(default)]
+        pub(crate) significant: bool => Live;
+        /// Stops the group when any or all of its significant members have ended. Default: `"never"`.
+        #[serde(default, with = "AutoShutdownWord")]
+        pub(crate) auto_shutdown: AutoShutdown => Live;
+        /// What happens when the steward gives up on a group without a parent: its node is restarted, or the
+        /// group is quarantined at once. Default: `"node"`.
+        #[serde(default, with = "EscalateWord")]
+        pub(crate) escalate: Escalate => Live;
+    }
+}
+
+fn defaults() -> GroupSpec {
+    GroupSpec::new("")
 }
 
 /// The words for [`Strategy`]. The steward itself knows nothing of serde.

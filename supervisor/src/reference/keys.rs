@@ -3,10 +3,8 @@
 use serde_json::Value as Json;
 use wardkeep_config::{
     NodeFile, SupervisorFile,
-    entries::ON_CHANGE,
     schema::{self, FileKind},
 };
-use wardkeep_proto::v1::ConfigEffect;
 use wardkeep_server::config_diff::diff;
 
 use super::{check_page, code, markdown, table};
@@ -38,63 +36,61 @@ The file of [`wardkeep up`](../guides/up.md) has the keys of [a node's file](#a-
 `up` has [its own defaults](flags.md#wardkeep-up) for addresses. Unless the file says otherwise, its node is named `main`, and its data and the output of programs are in `.wardkeep`.
 "#;
 
-/// The files: kind, heading, introduction, and their parts in [`ON_CHANGE`].
-const FILES: [(FileKind, &str, &str, &[&str]); 3] = [
-    (FileKind::Node, "A node's file", "For `wardkeep serve node --config FILE`.", &["node"]),
-    (
-        FileKind::Supervisor,
-        "A supervisor's file",
-        "For `wardkeep serve supervisor --config FILE`.",
-        &["supervisor", "timings", "sessions"],
-    ),
+/// The files: kind, heading, introduction, and what a change does if its key does not say.
+const FILES: [(FileKind, &str, &str, &str); 3] = [
+    (FileKind::Node, "A node's file", "For `wardkeep serve node --config FILE`.", ""),
+    (FileKind::Supervisor, "A supervisor's file", "For `wardkeep serve supervisor --config FILE`.", ""),
     (
         FileKind::Proxy,
         "A proxy's file",
         "For [`wardkeep proxy --config FILE`](../guides/proxy.md). To apply a change, restart the proxy, or send it SIGUSR2.",
-        &[],
+        "",
     ),
 ];
 
-/// The lists of tables, which have sections of their own: key, guide, and their parts in [`ON_CHANGE`].
-const LISTS: [(&str, &str, &[&str]); 9] = [
-    ("group", "[Groups](configuration.md#group-in-both-files)", &["group"]),
+/// The lists of tables, which have sections of their own: key, guide, and the same.
+const LISTS: [(&str, &str, &str); 9] = [
+    ("group", "[Groups](configuration.md#group-in-both-files)", "live"),
     (
         "ward",
         "[Supervise any program](../guides/wards.md), [gRPC services](../guides/serving.md) and [HTTP services](../guides/http.md)",
-        &["ward", "ward without notify", "ward with notify", "ward that serves"],
+        "live",
     ),
-    ("node", "[Nodes to launch](configuration.md#node-nodes-to-launch)", &["launch"]),
-    ("tenant", "[Overload and tenants](../guides/overload.md)", &["tenant"]),
+    ("node", "[Nodes to launch](configuration.md#node-nodes-to-launch)", "at its next launch"),
+    ("tenant", "[Overload and tenants](../guides/overload.md)", "live"),
     (
         "service",
         "[Overload and tenants](../guides/overload.md) and [Security](../guides/security.md)",
-        &["service"],
+        "live",
     ),
-    ("notify", "[Notifications](../guides/console.md#notifications)", &["notify"]),
-    ("queue", "[Queues](../guides/jobs.md#queues)", &["queue"]),
-    ("schedule", "[Schedules](../guides/jobs.md#schedules)", &["schedule"]),
-    ("method", "[The proxy](../guides/proxy.md)", &[]),
+    ("notify", "[Notifications](../guides/console.md#notifications)", "live"),
+    ("queue", "[Queues](../guides/jobs.md#queues)", "live"),
+    ("schedule", "[Schedules](../guides/jobs.md#schedules)", "live"),
+    ("method", "[The proxy](../guides/proxy.md)", ""),
 ];
 
 fn page() -> String {
     let mut text = INTRODUCTION.to_owned();
     let mut shown = Vec::new();
-    for (kind, heading, introduction, parts) in FILES {
+    for (kind, heading, introduction, usual_change) in FILES {
         let file = schema::of(kind);
-        text += &format!("\n## {heading}\n\n{introduction}\n{}", table_of_keys(&file, parts));
+        text += &format!("\n## {heading}\n\n{introduction}\n{}", table_of_keys(&file, usual_change));
         for (key, list) in keys(&file).filter(|(_, value)| is_list_of_tables(value)) {
-            let (name, guide, parts) = LISTS.iter().find(|it| it.0 == key).expect("add the table to LISTS");
+            let (name, guide, usual_change) =
+                LISTS.iter().find(|it| it.0 == key).expect("add the table to LISTS");
             if !shown.contains(name) {
                 shown.push(*name);
-                text +=
-                    &format!("\n### `[[{name}]]`\n\nSee {guide}.\n{}", table_of_keys(&list["items"], parts));
+                text += &format!(
+                    "\n### `[[{name}]]`\n\nSee {guide}.\n{}",
+                    table_of_keys(&list["items"], usual_change)
+                );
             }
         }
     }
     text
 }
 
-fn table_of_keys(object: &Json, parts: &[&str]) -> String {
+fn table_of_keys(object: &Json, usual_change: &str) -> String {
     let is_file = object["$schema"].is_string();
     let mut rows = Vec::new();
     for (key, value) in keys(object) {
@@ -103,7 +99,7 @@ fn table_of_keys(object: &Json, parts: &[&str]) -> String {
             rows.push([link, "list of tables".into(), "none".into(), String::new(), described(value).0]);
             continue;
         }
-        let change = change(parts, key);
+        let change = change(key, value, usual_change);
         rows.push(row(object, key, code(key), &change));
         if let Some(inner) = inner_table(value) {
             rows.extend(keys(inner).map(|(name, _)| row(inner, name, format!("`{key}.{name}`"), &change)));
@@ -137,30 +133,9 @@ fn described(value: &Json) -> (String, Option<String>) {
 }
 
 /// What a change to a key does.
-fn change(parts: &[&str], key: &str) -> String {
-    // `config apply` compares some keys under other names.
-    let listed = match (parts, key) {
-        ([], _) => return String::new(),
-        (["node"], "interpolate") => return "live".into(),
-        (["launch"], "launch" | "command") => "program",
-        (_, "env_file") => "env",
-        _ => key,
-    };
-    let rules = ON_CHANGE.iter().filter(|(part, _, keys)| parts.contains(part) && keys.contains(&listed));
-    let rules: Vec<_> = rules.map(|(part, effect, _)| (*part, *effect)).collect();
-    let restarts = |part| rules.contains(&(part, ConfigEffect::Restarts));
-    let words = match rules.first() {
-        None if key == "name" => "new entry",
-        None => panic!("add {key} to ON_CHANGE"),
-        Some(_) if restarts("ward with notify") => "live; with `notify` or `serve`, restarts",
-        Some(_) if restarts("ward that serves") => "live; with `serve`, restarts",
-        Some(("launch", _)) => "at its next launch",
-        Some(("sessions", _)) => "live, for nodes that connect from then on",
-        Some((_, ConfigEffect::Live)) => "live",
-        Some((_, ConfigEffect::Restarts)) => "restarts",
-        Some(_) => "refused",
-    };
-    words.to_owned()
+fn change(key: &str, value: &Json, usual: &str) -> String {
+    let otherwise = if key == "name" && !usual.is_empty() { "new entry" } else { usual };
+    value["x-change"].as_str().unwrap_or(otherwise).to_owned()
 }
 
 /// The types that a value can have, or the words that it can be.

@@ -21,12 +21,6 @@ pub(crate) mod words;
 
 use std::path::PathBuf;
 
-use clap::{Parser, Subcommand};
-pub use wardkeep_config::{proxy::PolicyArg, schema::FileKind};
-pub use wardkeep_console::operator::options::{DEFAULT_SUPERVISOR, Format, Global};
-use wardkeep_console::project;
-pub use wardkeep_daemon::join_secrets::JoinSecret;
-
 pub use crate::cli::args::{
     call::{CallArgs, HealthArgs},
     change::{Change, Target, Verb},
@@ -42,15 +36,17 @@ pub use crate::cli::args::{
     list::{ErrorListArgs, ErrorSort, GroupListArgs, GroupSort, ListArgs, OfNodes, Sort},
     node::{DrainLimit, NodeCommand},
     requests::RequestsArgs,
-    serve::{
-        AccessLogArgs, HttpArgs, JoiningArgs, LogArgs, LogFormat, MethodArgs, ProxyArgs, Serve, ServeNode,
-        ServeSupervisor, UpArgs,
-    },
+    serve::{JoiningArgs, LogArgs, LogFormat, ProxyArgs, Serve, ServeNode, ServeSupervisor, UpArgs},
     store::{StoreArgs, StoreCommand, TransferArgs},
     tls::{JoinArgs, TlsCommand, TokenArgs},
     ward::{LogsArgs, RunArgs, WardCommand, WardRestart, WardTarget},
     words::understood,
 };
+use clap::{Parser, Subcommand};
+pub use wardkeep_config::{proxy::PolicyArg, schema::FileKind};
+pub use wardkeep_console::operator::options::{DEFAULT_SUPERVISOR, Format, Global};
+use wardkeep_console::project;
+pub use wardkeep_daemon::join_secrets::JoinSecret;
 
 /// The commit is from `build.rs`.
 pub(crate) const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("WARDKEEP_BUILT_FROM"), ")");

@@ -1,35 +1,9 @@
-//! Arguments of `store`, and those that name a shared store.
+//! Arguments of `store`.
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-
-/// A store that several supervisors share.
-#[derive(Args, Clone, Debug, Default)]
-#[command(next_help_heading = "Shared store")]
-pub struct StoreArgs {
-    /// PostgreSQL database that several supervisors share: postgres://USER@HOST/DATABASE
-    #[arg(long, global = true, value_name = "URL", env = "WARDKEEP_STORE", hide_env_values = true)]
-    pub store: Option<String>,
-    /// File with the password for the database [default: the variable PGPASSWORD]
-    #[arg(
-        long,
-        global = true,
-        value_name = "FILE",
-        env = "WARDKEEP_STORE_PASSWORD_FILE",
-        hide_env_values = true
-    )]
-    pub store_password_file: Option<PathBuf>,
-    /// File with the secret that encrypts the certificate authority in the database
-    #[arg(
-        long,
-        global = true,
-        value_name = "FILE",
-        env = "WARDKEEP_STORE_SECRET_FILE",
-        hide_env_values = true
-    )]
-    pub store_secret_file: Option<PathBuf>,
-}
+pub use wardkeep_config::file::StoreArgs;
 
 /// Subcommands of `store`.
 #[derive(Debug, Subcommand)]

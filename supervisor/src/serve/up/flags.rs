@@ -4,16 +4,13 @@ use std::path::{Path, PathBuf};
 
 use wardkeep_config::{
     protobuf::sources::ProtoFiles,
-    proxy::{Protocol, ProxyFile},
+    proxy::{HttpArgs, MethodArgs, Protocol, ProxyFile},
     up::{FILE, Source},
 };
 use wardkeep_node::Describe as _;
 use wardkeep_report::repeats::Declaring;
 
-use crate::{
-    cli::args::{HttpArgs, MethodArgs, UpArgs},
-    serve::{absolute, given},
-};
+use crate::{cli::args::UpArgs, serve::absolute};
 
 const WARD: &str = "app";
 
@@ -24,20 +21,15 @@ pub(super) fn source(args: &UpArgs, working_folder: &Path) -> Result<Source, Str
     let file = args.config.clone().or_else(|| Path::new(FILE).exists().then(|| FILE.into()));
     let named_file = file.as_ref().map(|file| absolute(&working_folder.join(file)));
     let file = file.as_deref().map(absolute);
-    let given = given(&[
-        ("http_listen", args.http_listen.is_some()),
-        ("proxy.listen", args.listen.is_some()),
-        ("proxy.affinity", args.affinity.is_some()),
-        ("proxy.access_log", args.access_log.access_log.is_some()),
-        ("proxy.access_log_format", args.access_log.access_log_format.is_some()),
-        ("proxy.log_queries", args.access_log.log_queries),
-        ("proxy.sticky", args.http.sticky),
-        ("proxy.loose_affinity", args.http.loose_affinity),
-        ("proxy.buffering", args.http.no_buffering),
-        ("proxy.protocol", protocol.is_some()),
-        ("proxy.observe", args.observe),
-        ("observe", args.observe),
-    ]);
+    let mut given = Vec::from_iter(args.observe.then_some("observe"));
+    let mut given_for_proxy = [&given[..], &args.access_log.given(), &of_entrance(args).given()].concat();
+    given.extend(args.http_listen.is_some().then_some("http_listen"));
+    given_for_proxy.extend(args.listen.is_some().then_some("listen"));
+    given_for_proxy.extend(args.affinity.is_some().then_some("affinity"));
+    given_for_proxy.extend(protocol.is_some().then_some("protocol"));
+    // The flag only adds to the list in the file.
+    given_for_proxy.retain(|key| *key != "trusted_proxies");
+
     if args.command.is_empty() {
         return match file {
             None if !args.docker => Err(format!(
@@ -62,6 +54,7 @@ pub(super) fn source(args: &UpArgs, working_folder: &Path) -> Result<Source, Str
                 once,
                 protocol,
                 given,
+                given_for_proxy,
             }),
         };
     }
@@ -97,18 +90,29 @@ pub(super) fn source(args: &UpArgs, working_folder: &Path) -> Result<Source, Str
     if let Some(path) = probe {
         ward.extend(toml::toml! { probe = { http = path } });
     }
-    Ok(Source { file, named_file, ward: Some(ward), services: None, safe, idempotent, once, protocol, given })
+    Ok(Source {
+        file,
+        named_file,
+        ward: Some(ward),
+        services: None,
+        safe,
+        idempotent,
+        once,
+        protocol,
+        given,
+        given_for_proxy,
+    })
+}
+
+/// The flags for HTTP, without those that describe wards.
+fn of_entrance(args: &UpArgs) -> HttpArgs {
+    HttpArgs { protocol: None, once: Vec::new(), probe: None, http2: false, ..*args.http.clone() }
 }
 
 pub(super) fn add_to_proxy(args: &UpArgs, file: &mut ProxyFile) {
-    file.trust(&args.http.trusted_proxies);
     file.affinity = args.affinity.clone().or(file.affinity.take());
-    args.access_log.add_to(file);
-    file.sticky |= args.http.sticky;
-    file.loose_affinity |= args.http.loose_affinity;
-    if args.http.no_buffering {
-        file.buffering = Some(false);
-    }
+    file.add_http_flags(of_entrance(args));
+    args.access_log.clone().add_to(file);
 }
 
 /// How this user would say that a method may be repeated.

@@ -11,7 +11,7 @@ use wardkeep_config::{
 };
 use wardkeep_daemon::supervisor::{Supervisor, local_uri};
 use wardkeep_proto::{Error, tls::Tls as _};
-use wardkeep_proxy as proxy;
+use wardkeep_proxy::{self as proxy};
 use wardkeep_server::upgrade::is_leaving;
 use wardkeep_tls::{Credentials, has_certificate, joined_supervisor};
 
@@ -20,10 +20,7 @@ use super::{
     addresses::{self, if_free, with_remedy},
     flags, print,
 };
-use crate::{
-    cli::args::ServeSupervisor,
-    serve::{ServeError, bind_supervisor, failure, upgrade::give_up_if_failed},
-};
+use crate::serve::{ServeError, bind_supervisor, failure, upgrade::give_up_if_failed};
 
 /// A database that is well has answered by then, so mistakes in the settings end `up` before a program starts.
 const STORE_PATIENCE: Duration = Duration::from_secs(2);
@@ -178,7 +175,7 @@ impl Up {
 
     async fn bind_supervisor(
         &self,
-        (file, configuration): (SupervisorFile, SupervisorConfig),
+        (mut file, configuration): (SupervisorFile, SupervisorConfig),
         node: &str,
     ) -> Result<Option<Supervisor>, ServeError> {
         let source = self.source.clone();
@@ -196,26 +193,20 @@ impl Up {
         builder.stop_waits_for = Some(self.stop_waits_for.subscribe());
         node.clone_into(&mut builder.own_node);
 
-        let mut flags = ServeSupervisor {
-            http_listen: self.args.http_listen.clone(),
-            tls_dir: self.supervisor_dir(),
-            ..ServeSupervisor::default()
-        };
         if file.data_dir.is_none() && file.store.is_none() {
-            flags.data_dir = Some(self.project.path("data"));
+            file.data_dir = Some(self.project.path("data"));
         }
-        if flags.http_listen.is_none() && file.http_listen.is_none() {
-            flags.http_listen = Some(if self.args.docker { "off".to_owned() } else { if_free(HTTP_ADDRESS) });
-        }
+        let usual = || if self.args.docker { "off".to_owned() } else { if_free(HTTP_ADDRESS) };
+        file.http_listen = Some(self.args.http_listen.clone().or(file.http_listen).unwrap_or_else(usual));
         if file.store.is_some() && file.advertise.is_none() && file.listen.is_none() {
-            flags.advertise = self.own_host();
+            file.advertise = self.own_host();
         }
 
         let is_for_other_machines = self.has_tls && self.joined.is_none() && file.listen.is_none();
-        let data_dir = file.data_dir.clone().or(flags.data_dir.clone());
+        let data_dir = file.data_dir.clone();
         builder.project = Some(self.marks.clone());
         let choose = if self.is_beside_fleet { beside_fleet } else { if_free };
-        let bound = bind_supervisor(builder, flags, file, choose, pending()).await;
+        let bound = bind_supervisor(builder, file, &self.supervisor_dir(), choose, pending()).await;
         if let Ok(Some(supervisor)) = &bound {
             if self.joined.is_some() && !has_certificate(&self.supervisor_dir()) {
                 let why = format!(
