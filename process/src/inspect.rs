@@ -26,7 +26,7 @@ use wardkeep_proto::{
     v1::{Activity, ReadOutput},
 };
 
-use crate::{Tail, output::Source, program::Program};
+use crate::{Source, Tail, program::Program};
 
 /// How long a stalled ward is looked at before it is stopped.
 pub const INSPECTION_TIME: Duration = Duration::from_millis(100);

@@ -8,7 +8,7 @@
 //!   node, however the node ends. [`strays`] finds what has left its process group.
 //! * [`child`] starts the process of a ward, or adopts one from the [`inheritance`] of an upgrade.
 //! * [`output`] reads both output streams at a bounded pace into a [`tail`], which also keeps them in [`output_files`].
-//! * [`sd_notify`] and [`probe`] (with [`http_probe`]) receive what a program reports about its health. [`starvation`] excuses a late answer.
+//! * [`sd_notify`] and [`prober`] (with [`probe`] and [`http_probe`]) receive what a program reports about its health. [`starvation`] excuses a late answer.
 //! * [`inspect`] finds out what a stuck program is doing.
 //! * [`subprocess`] runs a program for a single request.
 //! * [`memory`] says what counts as the memory of a program, [`size`] how much a copy takes, and [`oom_score`] who is killed first for lack of it.
@@ -41,6 +41,7 @@ pub mod output;
 pub mod output_files;
 pub(crate) mod parent_death;
 pub mod probe;
+mod prober;
 pub mod program;
 pub mod release;
 pub mod releases;
@@ -58,6 +59,6 @@ pub mod traceback;
 pub mod user;
 
 pub use self::{
-    guard::*, last_words::*, probe::*, program::*, release::*, releases::*, sd_notify::*, serve::*,
-    start_error::*, stats::*, subprocess::*, tail::*,
+    guard::*, last_words::*, probe::*, prober::*, program::*, release::*, releases::*, sd_notify::*,
+    serve::*, start_error::*, stats::*, subprocess::*, tail::*,
 };

@@ -19,10 +19,7 @@ use tokio::{
 use wardkeep_proto::{sync::Mutex, text::clean, timestamp, v1};
 use wardkeep_server::{secrets::hidden, upgrade};
 
-use crate::{Tail, child::Child, handover::ProcessState};
-
-/// Longest line, in bytes, as in journald. A longer one goes on in the next.
-pub(super) const MAX_LINE_LEN: usize = 48 << 10;
+use crate::{Source, Tail, child::Child, handover::ProcessState, output_files::MAX_LINE_LEN};
 
 /// Bytes that are read at once. Other tasks have to wait while these are processed.
 const CHUNK: usize = 8 * 1_024;
@@ -40,15 +37,6 @@ const MAX_LOGGED_PER_INTERVAL: usize = 100;
 
 /// Output without a line end counts as a line after this time. It may be a question that waits for an answer.
 const PARTIAL_LINE_DELAY: Duration = Duration::from_millis(500);
-
-/// The ward and incarnation whose output is read.
-#[derive(Clone, Copy)]
-pub struct Source<'a> {
-    pub ward: &'a str,
-    pub incarnation: u64,
-    /// 0 unless the program serves.
-    pub copy: u64,
-}
 
 /// Takes the number of a pipe out of the state of its process when the pipe closes. Another file may get that number.
 struct OpenStream {

@@ -19,11 +19,14 @@ use wardkeep_proto::{
 
 const FILES: u64 = 4;
 
+/// Longest line, in bytes, as in journald. A longer one goes on in the next.
+pub(super) const MAX_LINE_LEN: usize = 48 << 10;
+
 /// With less, the longest line might not fit into a file.
 pub const MIN_DISK_BYTES: u64 = 64 << 10;
 
 /// A search ends with a scan of about this many bytes. The longest line fits into it, even if each byte was replaced.
-const SCAN_BYTES: u64 = 4 * super::output::MAX_LINE_LEN as u64;
+const SCAN_BYTES: u64 = 4 * MAX_LINE_LEN as u64;
 
 /// Checks that the folder can be written or created. It creates nothing: `--check` may run as another user than the node.
 pub fn check(dir: &Path) -> Result<(), String> {

@@ -1,9 +1,14 @@
 //! Describes an external program and how to run it.
 
+mod check;
+pub(crate) mod executable;
+mod probes;
+mod serving;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     ffi::{OsStr, OsString},
-    os::unix::{ffi::OsStrExt as _, process::ExitStatusExt as _},
+    os::unix::process::ExitStatusExt as _,
     path::PathBuf,
     process::{ExitStatus, Stdio},
     time::Duration,
@@ -15,12 +20,11 @@ use wardkeep_proto::Error;
 use wardkeep_server::process_state::{set_oom_score, start_clean};
 
 use crate::{
-    Describe, Listen, OutputLimits, Probe, Protocol, Serve, StartError,
+    Describe, OutputLimits, Probe, Protocol, Serve, StartError,
     containers::Engine,
     env_file::{EnvFile, Variables},
     error::ProgramError,
-    output_files::MIN_DISK_BYTES,
-    sd_notify, start_error,
+    sd_notify,
     user::User,
 };
 
@@ -107,12 +111,13 @@ const NOT_INHERITED: [&str; 8] = [
 /// Has the address to which a program sends its own calls.
 pub const PROXY_VARIABLE: &str = "WARDKEEP_PROXY";
 
-/// No program runs in less. A smaller limit has lost its unit.
-const MIN_MEMORY: u64 = 1 << 20;
+fn misconfigured(why: &str) -> Error {
+    ProgramError::Misconfigured(why.to_owned()).into()
+}
 
 /// The error for a wrong value of a setting.
 fn wrong(key: &str, what: &str) -> Error {
-    ProgramError::Misconfigured(format!("{key}: {what}")).into()
+    misconfigured(&format!("{key}: {what}"))
 }
 
 /// Parses the name of a signal that ends programs, with or without `SIG`.
@@ -388,179 +393,6 @@ impl Program {
         self
     }
 
-    /// Asks the program for its gRPC health (`grpc.health.v1`) at `uri` (`http://host:port`). `service` is
-    /// the name to ask for, or empty for the server as a whole.
-    ///
-    /// The node asks every second and waits up to 500 ms for an answer. The program is ready when it answers
-    /// SERVING for the first time. From then on, each SERVING is a pulse, and any other answer is not. The
-    /// pulse timeout of the ward is by default three times the interval plus the time for an answer.
-    ///
-    /// # Errors
-    /// Fails if `uri` is invalid.
-    pub fn probe(mut self, uri: &str, service: impl Into<String>) -> Result<Self, Error> {
-        self.probe = Some(Probe::grpc(uri, service.into())?);
-        Ok(self)
-    }
-
-    /// Like [`probe`](Self::probe), with `GET` for this URL. A status from 200 to 399 is a success. The node waits up to 2 s.
-    ///
-    /// # Errors
-    /// Fails with `MISCONFIGURED` unless `url` is like `http://host:port/path`.
-    pub fn probe_http(self, url: &str) -> Result<Self, Error> {
-        self.with_probe(Probe::http(url))
-    }
-
-    /// For a program that serves HTTP: asks each copy for this path or URL.
-    ///
-    /// # Errors
-    /// Fails if it is neither, or has a port.
-    #[doc(hidden)]
-    pub fn probe_each_copy(self, target: &str) -> Result<Self, Error> {
-        self.with_probe(Probe::of_each_copy(target))
-    }
-
-    /// Lets the [HTTP probe](Self::probe_http) follow redirects to the same host, as Kubernetes does. By default, a
-    /// redirect is a success.
-    ///
-    /// # Errors
-    /// Fails with `MISCONFIGURED` if the program has no such probe.
-    pub fn probe_follows_redirects(mut self) -> Result<Self, Error> {
-        let probe = self.probe.take().and_then(Probe::following_redirects);
-        self.with_probe(probe.ok_or_else(|| "follow_redirects is for HTTP, so it needs `http`".into()))
-    }
-
-    /// Like [`probe`](Self::probe). It is a success if `address` accepts a connection within 2 s.
-    ///
-    /// # Errors
-    /// Fails with `MISCONFIGURED` unless `address` is like `host:port`.
-    pub fn probe_tcp(self, address: &str) -> Result<Self, Error> {
-        self.with_probe(Probe::tcp(address))
-    }
-
-    /// Like [`probe`](Self::probe). It is a success if this command exits with 0 within 2 s. The command has the variables, the
-    /// directory and the user of the program.
-    ///
-    /// # Errors
-    /// Fails with `MISCONFIGURED` if `command` is empty.
-    pub fn probe_command(
-        self,
-        command: impl IntoIterator<Item = impl Into<OsString>>,
-    ) -> Result<Self, Error> {
-        self.with_probe(Probe::command(command.into_iter().map(Into::into)))
-    }
-
-    fn with_probe(self, probe: Result<Probe, String>) -> Result<Self, Error> {
-        Ok(Self { probe: Some(probe.map_err(|what| wrong("probe", &what))?), ..self })
-    }
-
-    /// Sets how often the [probe](Self::probe) asks, and how long it waits for an answer.
-    ///
-    /// # Errors
-    /// Fails with `MISCONFIGURED` if either is 0, or if the program has no probe.
-    pub fn probes_every(mut self, interval: Duration, timeout: Duration) -> Result<Self, Error> {
-        let wrong = |why: &str| Error::from(ProgramError::Misconfigured(why.to_owned()));
-        let Some(probe) = &mut self.probe else {
-            return Err(wrong("it has no probe to set an interval for"));
-        };
-        if interval.is_zero() || timeout.is_zero() {
-            return Err(wrong("interval and timeout of a probe must be longer than 0"));
-        }
-        (probe.interval, probe.timeout) = (interval, timeout);
-        Ok(self)
-    }
-
-    /// The program serves gRPC, and gets its calls through the node, like a service ward. It is
-    /// ready when its health service or its reflection answers.
-    #[must_use]
-    pub fn serves(mut self, serve: Serve) -> Self {
-        self.serve = Some(serve);
-        self
-    }
-
-    /// Says how many calls each copy of a program that [serves](Self::serves) handles at once. Further calls then wait in one
-    /// queue for the next free worker. A stream has its worker until it ends.
-    #[must_use]
-    pub fn workers(mut self, workers: std::num::NonZeroU16) -> Self {
-        self.workers = Some(workers.get().into());
-        self
-    }
-
-    /// Says that a program that [serves](Self::serves) cannot run twice on a node. With one copy, a restart stops it first
-    /// anyway, and calls wait for the new process. With this, its deploys have no trial even if several nodes have it.
-    #[must_use]
-    pub fn stop_first(mut self) -> Self {
-        self.stop_first = Some(true);
-        self
-    }
-
-    /// Says that the only copy of a program that [serves](Self::serves) may run twice for a while: it keeps no data, sessions or
-    /// timers in its memory. A restart then starts the new process first, and a deploy has a trial.
-    #[must_use]
-    pub fn start_first(mut self) -> Self {
-        self.stop_first = Some(false);
-        self
-    }
-
-    /// Lets other machines reach the port of each copy, if the program listens on all addresses. They then pass by the node.
-    #[must_use]
-    pub fn open_port(mut self) -> Self {
-        self.has_open_port = true;
-        self
-    }
-
-    /// Whether the old process has to end before the new one starts, if so many copies are wanted.
-    #[doc(hidden)]
-    pub fn stops_first(&self, copies: usize) -> bool {
-        self.cannot_run_twice() || self.stop_first.is_none() && copies <= 1 && self.protocol != Protocol::None
-    }
-
-    #[doc(hidden)]
-    pub fn cannot_run_twice(&self) -> bool {
-        self.stop_first == Some(true)
-            || self.serve.as_ref().is_some_and(|it| matches!(it.listen, Listen::Fixed(_)))
-    }
-
-    /// Refuses a call that has waited in the ward's queue for this long. Default: 30 s, or no limit if the ward has a
-    /// [`concurrency`](Serve::concurrency).
-    #[must_use]
-    pub fn max_wait(mut self, max_wait: Duration) -> Self {
-        self.max_wait = Some(max_wait);
-        self
-    }
-
-    /// Sets what a program that [serves](Self::serves) speaks.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn speaks(mut self, protocol: Protocol) -> Self {
-        self.protocol = protocol;
-        self
-    }
-
-    /// The copies of a program that [serves](Self::serves) are containers of this engine. Its command is not run.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn in_containers(mut self, engine: std::sync::Arc<dyn Engine>) -> Self {
-        self.engine = Some(engine);
-        self
-    }
-
-    #[doc(hidden)]
-    pub fn is_http(&self) -> bool {
-        self.serve.is_some() && matches!(self.protocol, Protocol::Http1 | Protocol::Http2)
-    }
-
-    /// Whether its copies are processes that get no calls.
-    #[doc(hidden)]
-    pub fn is_background(&self) -> bool {
-        self.serve.is_some() && self.protocol == Protocol::None && self.engine.is_none()
-    }
-
-    /// `None` if it gets no calls through the node.
-    #[doc(hidden)]
-    pub fn served(&self) -> Option<&Serve> {
-        if self.is_background() { None } else { self.serve.as_ref() }
-    }
-
     /// Sets whether `wardkeep serve node` gives the program an address for its own calls, in `WARDKEEP_PROXY`. By default it
     /// does, unless the program runs as another [user](Self::user) than the node.
     #[doc(hidden)]
@@ -616,116 +448,6 @@ impl Program {
             return None;
         }
         self.probe.as_ref().map(|probe| probe.max_pulse_gap().saturating_mul(3))
-    }
-
-    /// Finds paths, arguments and variables that the operating system would refuse or misunderstand.
-    fn check_strings(&self) -> Result<(), String> {
-        let (path, dir) = (self.path.as_os_str(), self.dir.as_ref().map(|dir| dir.as_os_str()));
-        let has = |text: &OsStr, byte: u8| text.as_bytes().contains(&byte);
-        for (what, text) in [("command", Some(path)), ("dir", dir)] {
-            let Some(text) = text else { continue };
-            if text.is_empty() {
-                return Err(format!("{what} is empty"));
-            }
-            if matches!(text.as_bytes(), [b'~' | b'$', ..]) {
-                return Err(format!(
-                    "{what} ({}) is not read by a shell: write the whole path",
-                    text.display()
-                ));
-            }
-        }
-        if has(path, b' ') && !has(path, b'/') {
-            let words: Vec<_> = path.to_string_lossy().split_whitespace().map(str::to_owned).collect();
-            return Err(format!("command has the program and its arguments in one string; write {words:?}"));
-        }
-        if let Some(key) = self.env.keys().find(|key| key.is_empty() || has(key, b'=')) {
-            return Err(format!("env has the name {:?}, which no variable can have", key.display()));
-        }
-        let all = [path].into_iter().chain(dir).chain(self.args.iter().map(OsString::as_os_str));
-        let env = self.env.iter().flat_map(|(key, value)| [key.as_os_str(), value]);
-        match all.chain(env).find(|text| has(text, 0)) {
-            Some(text) => {
-                Err(format!("{:?} has a NUL in it, which cannot be passed to a program", text.display()))
-            }
-            None => Ok(()),
-        }
-    }
-
-    /// Checks the settings, also against the pulse timeout of the ward.
-    #[doc(hidden)]
-    pub fn check(&self, pulse_timeout: Option<Duration>) -> Result<(), String> {
-        self.check_strings()?;
-        if let Some(bytes @ ..MIN_MEMORY) = self.max_memory {
-            return Err(format!("max_memory is {bytes} bytes; add a unit, as in \"512MiB\""));
-        }
-        if (1..MIN_DISK_BYTES).contains(&self.output.disk) {
-            return Err("output: disk must be 0, or at least \"64KiB\"".into());
-        }
-        let resolved = self.resolved().map_err(|error| match error {
-            StartError::EnvFile { what, .. } => format!("env_file: {what}"),
-            other => other.to_string(),
-        })?;
-        self.serve.as_ref().map_or(Ok(()), Serve::check)?;
-        if let Some(serve) = self.served() {
-            if self.is_http() {
-                self.check_http(serve)?;
-            }
-            if self.notify || self.probe.is_some() && !self.is_http() {
-                return Err(
-                    "serve makes the node check the program's health; remove `notify` and `probe`".into()
-                );
-            }
-            if self.mentions("{socket}") && (serve.listen != Listen::Socket || self.mentions("{port}")) {
-                return Err(
-                    "command has {socket}, but the program is to listen on a port; use one of the two".into(),
-                );
-            }
-            if self.stop_first == Some(true) && serve.copies > 1 {
-                return Err("stop_first is for a program that cannot run twice; remove it or `copies`".into());
-            }
-        }
-        let Some(probe) = &self.probe else { return Ok(()) };
-        if self.notify {
-            return Err(
-                "it has a probe and notifies, but only one of them can say when it is ready".to_owned()
-            );
-        }
-        if let Some(command) = probe.program(&resolved) {
-            command.check_strings().map_err(|what| format!("probe: {what}"))?;
-            if start_error::file(&command).is_none() {
-                return Err(format!(
-                    "probe: there is no program {}; install it, or write its whole path",
-                    command.name()
-                ));
-            }
-        }
-        let pause = probe.max_pulse_gap();
-        match pulse_timeout {
-            Some(timeout) if timeout <= pause => Err(format!(
-                "pulse_timeout ({timeout:?}) must be longer than its probe's interval and timeout together ({pause:?})"
-            )),
-            _ => Ok(()),
-        }
-    }
-
-    fn check_http(&self, serve: &Serve) -> Result<(), String> {
-        let of_grpc = [
-            ("services", !serve.services.is_empty()),
-            ("descriptors", serve.descriptors.is_some()),
-            ("proto", self.describe.is_some()),
-            ("dedupe", serve.dedupe.is_some()),
-            ("allow_method", !serve.allow_method.is_empty()),
-        ];
-        if let Some((key, _)) = of_grpc.into_iter().find(|(_, is_set)| *is_set) {
-            return Err(format!("{key} is for gRPC, but the program speaks HTTP; remove it"));
-        }
-        if self.probe.as_ref().is_some_and(|probe| probe.http_target().is_none()) {
-            return Err(
-                "probe: each copy is asked at its own port, so write a path: probe = { http = \"/healthz\" }"
-                    .into(),
-            );
-        }
-        Ok(())
     }
 
     /// Whether the program has to be able to send notifications, because it would otherwise never be ready or

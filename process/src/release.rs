@@ -27,7 +27,7 @@ use self::{
     script::StartScript,
     sources::{Sources, is_code, is_of_system, stamp},
 };
-use crate::{Program, containers::short_id, start_error, state_dir::hasher};
+use crate::{Program, containers::short_id, program::executable, state_dir::hasher};
 
 /// Gives a release a name, by which other nodes know it.
 pub(crate) const RELEASE_VARIABLE: &str = "WARDKEEP_RELEASE";
@@ -89,7 +89,7 @@ fn dirs(program: &Program) -> (PathBuf, PathBuf) {
 
 /// The file that a command stands for.
 fn executable(program: &Program, dir: &Path) -> PathBuf {
-    start_error::file_from(program, dir).unwrap_or_else(|| dir.join(&program.path))
+    executable::file_from(program, dir).unwrap_or_else(|| dir.join(&program.path))
 }
 
 impl Release {

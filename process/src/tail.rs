@@ -13,12 +13,20 @@ use crate::{
     crash_report::is_detail,
     handover::OutputState,
     last_words::{MAX_LINE_LEN, MAX_SEARCHED_LINES},
-    output::Source,
     output_files::{self, OutputFiles},
 };
 
 /// Most bytes that wait for the disk. Further lines are not written, so that a slow disk holds up no program.
 const MAX_UNWRITTEN_BYTES: usize = 4 << 20;
+
+/// The ward and incarnation whose output is read.
+#[derive(Clone, Copy)]
+pub struct Source<'a> {
+    pub ward: &'a str,
+    pub incarnation: u64,
+    /// 0 unless the program serves.
+    pub copy: u64,
+}
 
 /// How much of a program's output is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

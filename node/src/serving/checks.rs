@@ -8,7 +8,7 @@ use tokio::{
     task::spawn_blocking,
     time::{Instant, sleep, timeout},
 };
-use wardkeep_process::{Protocol, inspect, output, starvation::Starvation};
+use wardkeep_process::{Protocol, Source, inspect, starvation::Starvation};
 use wardkeep_proto::endpoint::reachable;
 use wardkeep_server::upgrade::first_process::has_predecessor;
 
@@ -55,9 +55,9 @@ pub(super) struct Checks {
 }
 
 impl Checks {
-    pub(super) fn source(&self) -> output::Source<'_> {
+    pub(super) fn source(&self) -> Source<'_> {
         let Incarnation { ward, number, .. } = &*self.run.incarnation;
-        output::Source { ward, incarnation: *number, copy: self.worker.number }
+        Source { ward, incarnation: *number, copy: self.worker.number }
     }
 
     /// Returns when its checks have failed for too long: "after 5s, because it ...".

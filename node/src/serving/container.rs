@@ -9,7 +9,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 use wardkeep_process::{
-    LastWords, Protocol, Release, Started, Tail, Usage,
+    LastWords, Protocol, Release, Source, Started, Tail, Usage,
     containers::{Change, Container, Engine, Health, Role, Service, State, same_run, short_id},
     output,
 };
@@ -54,7 +54,7 @@ pub(super) fn gate(container: &Container, protocol: Protocol, is_new: bool) -> O
 pub(super) async fn read_output(
     engine: &dyn Engine,
     container: &Container,
-    source: output::Source<'_>,
+    source: Source<'_>,
     tail: &Tail,
 ) -> Infallible {
     let (to_stdout, stdout) = duplex(PIPE_BYTES);

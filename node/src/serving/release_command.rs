@@ -9,10 +9,10 @@ use tokio::{
     time::{sleep, timeout},
 };
 use wardkeep_process::{
-    Release, StartError,
+    Release, Source, StartError,
     child::Child,
     containers::{Change, Container, Engine, Service},
-    output::{self, Source},
+    output,
 };
 
 use super::{

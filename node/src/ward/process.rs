@@ -15,7 +15,7 @@ use futures_util::{FutureExt as _, future::FusedFuture};
 use nix::sys::signal::Signal;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use wardkeep_process::{
-    Group, LastWords, Message, Program, Socket, StartError, Tail, child::Child, group_emptied,
+    Group, LastWords, Message, Program, Socket, Source, StartError, Tail, child::Child, group_emptied,
     handover::ProcessState, inspect, oom_score, output, strays::Strays,
 };
 use wardkeep_proto::{Error, text::clean, v1};
@@ -151,7 +151,7 @@ pub(crate) async fn run(
     let failure = FailureReport { program: &program, incarnation: &incarnation };
     incarnation.set_program_group(group.id().as_raw());
     let source =
-        output::Source { ward: &incarnation.ward, incarnation: incarnation.number, copy: incarnation.copy() };
+        Source { ward: &incarnation.ward, incarnation: incarnation.number, copy: incarnation.copy() };
     let mut output = output::read_both(&mut child, source, &tail);
     if !program.notify && program.probe.is_none() {
         incarnation.report_ready();
@@ -396,7 +396,7 @@ impl FailureReport<'_> {
     }
 
     /// The error of a program that has stalled, with what it is doing.
-    async fn stalled(&self, tail: &Tail, source: output::Source<'_>, grace: Duration) -> Option<Error> {
+    async fn stalled(&self, tail: &Tail, source: Source<'_>, grace: Duration) -> Option<Error> {
         let (group, output) = (self.incarnation.program_group()?, tail.last_words(source));
         let found = inspect::program(group, self.program, tail, source, grace).await;
         let does = found.does.as_deref().unwrap_or("it could not be inspected in time");

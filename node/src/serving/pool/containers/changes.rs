@@ -5,8 +5,8 @@ use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 use futures_util::FutureExt as _;
 use tokio::time::Instant;
 use wardkeep_process::{
+    Source,
     containers::{Change, Container, Role, State},
-    output::Source,
 };
 use wardkeep_proto::v1;
 
