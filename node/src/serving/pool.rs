@@ -1,13 +1,19 @@
 //! Keeps the copies of one ward running, from one incarnation to the next.
+//!
+//! The pool obeys [`orders`], and its [`kind`] decides which copies there are. Each is a [`member`] until it [`exits`].
+//! [`report`] tells the table of wards about them.
 
 mod backoff;
 mod containers;
+mod exits;
 mod handover;
 mod kind;
-mod observed;
+mod member;
 mod only_copy;
+mod orders;
 mod problems;
 mod processes;
+mod report;
 mod room;
 mod spares;
 mod trial;
@@ -15,26 +21,23 @@ mod trial;
 use std::{
     convert::Infallible,
     future::pending,
-    ops::RangeInclusive,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use tokio::{
-    sync::{Notify, mpsc, oneshot, watch},
+    sync::{Notify, mpsc, watch},
     time::Instant,
 };
 use wardkeep_proto::v1::{self, ExitKind};
-use wardkeep_server::secrets;
-use wardkeep_steward::Restart;
 
 use self::{
     backoff::Backoff,
     containers::Containers,
     kind::{Kind, Outlook},
+    member::Member,
     only_copy::Gap,
-    problems::{Facts, SHOWN_FOR, Wording, why_ended},
     processes::Processes,
     room::{Newcomer, Room},
     spares::Spare,
@@ -42,17 +45,16 @@ use self::{
 };
 pub(crate) use self::{
     handover::Inherited,
+    orders::Order,
     problems::SLOW_START,
     trial::{Candidate, Control, Progress},
 };
-use wardkeep_process::{Protocol, handover::PoolState};
 
 use super::{
-    copies::{Copies, Endpoint},
+    copies::Copies,
     forward::Forward,
     offer::Offer,
     plan::Stage,
-    release_command::ReleaseCommand,
     results,
     run::{LAST_CALLS, Launch, Leave, Run},
 };
@@ -63,47 +65,8 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long copies go on between two incarnations. The steward may have decided that there is no next one.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The pause before the next start doubles with each copy that fails within [`STABLE_AFTER`] of being ready.
-const PAUSES: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(10);
-
-const STABLE_AFTER: Duration = Duration::from_secs(1);
-
 /// Time between two requests for the fleet's restart budget.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
-
-/// What the table of wards tells a pool.
-pub(crate) enum Order {
-    Start(Arc<Run>),
-    /// Stop all copies within this grace.
-    Stop(Duration),
-    /// End the incarnation, but keep its copies for the next one. Those with a call in the `stuck` slice of the
-    /// heartbeat are stopped within the grace.
-    HandOver {
-        grace: Duration,
-        stuck: Option<usize>,
-    },
-    /// The next restart is only for new settings of the ward. Its containers can run on.
-    Redescribed,
-    /// Run so many copies from now on.
-    Scale(usize),
-    /// No incarnation follows a hand-over.
-    NoSuccessor,
-    /// The fleet's restart budget allows to replace this copy.
-    Replace(u64),
-    /// Run the command of a deploy.
-    Run(ReleaseCommand),
-    /// The same when the only copy has ended. The next one starts with [`Order::Roll`] or [`Order::EndTrial`].
-    RunAlone(ReleaseCommand),
-    /// Start a candidate for a deploy.
-    Try(Arc<Run>, watch::Sender<Progress>),
-    /// Replace the copies with those of another release.
-    Roll(Arc<Run>, watch::Sender<Progress>),
-    /// The candidate is about to get real calls. Stop the second process of the old release that a trial may have.
-    BeginCanary,
-    EndTrial,
-    /// Describe the copies for an upgrade, and do nothing from then on.
-    LeaveToSuccessor(oneshot::Sender<PoolState>),
-}
 
 /// When this is dropped, the pool stops its copies and ends.
 pub(crate) struct PoolHandle {
@@ -173,45 +136,6 @@ enum Phase {
     Down,
 }
 
-/// A copy, as its pool sees it.
-struct Member {
-    worker: Arc<Endpoint>,
-    incarnation: u64,
-    stage: Stage,
-    /// When it became ready, and what it offers.
-    ready: Option<(Instant, Arc<Offer>)>,
-    /// Why it is recycled.
-    worn_out: Option<String>,
-    /// It is replaced because of its results.
-    is_convicted: bool,
-    /// Operators have been told that it would have been replaced.
-    is_reported_as_kept: bool,
-    /// When it was first to leave, by [`Copies::now`].
-    due_since: Option<Duration>,
-    newcomer: Option<Newcomer>,
-    orders: watch::Sender<Option<Leave>>,
-}
-
-impl Member {
-    fn is_of(&self, run: &Run) -> bool {
-        // Until a release is kept, copies of one generation may have started from different files.
-        let started = &self.worker.started;
-        let is_kept = run.release.get().is_none_or(|kept| kept.has_place_of(&started.release));
-        let is_of_generation =
-            Arc::ptr_eq(&started.generation, &run.release) || self.worker.group().is_none();
-        self.incarnation == run.incarnation.number && is_of_generation && is_kept
-    }
-
-    /// Whether it is to be replaced.
-    fn is_outdated(&self, run: &Run) -> bool {
-        self.worn_out.is_some() || self.is_convicted || !self.is_of(run)
-    }
-
-    fn is_stuck(&self) -> bool {
-        self.orders.borrow().is_some_and(|leave| leave.is_stuck)
-    }
-}
-
 struct Pool {
     /// The latest incarnation.
     run: Arc<Run>,
@@ -239,7 +163,7 @@ struct Pool {
     waits_for: Option<String>,
     /// When the last two copies failed that had been ready. The latest is first.
     last_failures: [Option<Instant>; 2],
-    /// See [`SHOWN_FOR`].
+    /// See [`problems::SHOWN_FOR`].
     incident: Option<(String, Instant)>,
     /// What the results of the copies say.
     worse: Option<String>,
@@ -293,65 +217,6 @@ impl Pool {
     fn tell(&self, event: WardEvent) {
         // Without a table of wards, the node has ended.
         let _ = self.run.incarnation.home.events.send(event);
-    }
-
-    fn obey(&mut self, order: Order, kind: &mut dyn Kind) {
-        match order {
-            Order::Start(run) => {
-                let takes_over = self.phase != Phase::Down;
-                (self.run, self.phase, self.failed_start, self.incident) = (run, Phase::Starting, None, None);
-                self.backoff = Backoff::default();
-                if takes_over {
-                    self.open();
-                }
-                kind.begin(takes_over && !std::mem::take(&mut self.is_redescribed));
-            }
-            Order::HandOver { grace, stuck }
-                if self.is_up() && (self.ready().next().is_some() || self.outlook.restarts_in_place) =>
-            {
-                (self.phase, self.end) =
-                    (Phase::HandingOver(Instant::now()), Some(Ended::new(ExitKind::Stopped)));
-                for index in 0..self.members.len() {
-                    let (heart, worker) = (&self.run.incarnation.heart, &self.members[index].worker);
-                    if stuck.is_some_and(|slice| {
-                        worker.state().calls.values().any(|call| call.progress.work.is_in(heart, slice))
-                            || heart
-                                .stall_timeout()
-                                .is_some_and(|limit| worker.outgoing.losers.have_used_up(limit))
-                    }) {
-                        self.retire(index, grace, grace, true);
-                    }
-                }
-            }
-            // The order was repeated.
-            Order::HandOver { .. } if !self.is_up() => {}
-            Order::HandOver { grace, .. } | Order::Stop(grace) => {
-                self.stop(grace, Ended::new(ExitKind::Stopped))
-            }
-            Order::NoSuccessor if matches!(self.phase, Phase::HandingOver(_)) => {
-                self.stop(self.run.spec.grace, Ended::new(ExitKind::Stopped))
-            }
-            Order::NoSuccessor => {}
-            Order::Redescribed => self.is_redescribed = true,
-            Order::Scale(copies) => {
-                // The copy that has failed to start may no longer be wanted.
-                if copies < self.run.serve.copies {
-                    self.failed_start = None;
-                }
-                Arc::make_mut(&mut self.run).serve.copies = copies;
-            }
-            Order::Replace(copy) => self.allowed = Some(copy),
-            Order::Run(command) => {
-                self.started += 1;
-                self.leftovers.push(command.run(self.started).boxed());
-            }
-            Order::RunAlone(command) => self.gap.run_alone(command),
-            Order::Try(run, progress) => self.try_out(run, progress),
-            Order::Roll(run, progress) => self.roll(run, progress),
-            Order::BeginCanary => self.begin_canary(),
-            Order::EndTrial => self.end_trial(Progress::Down),
-            Order::LeaveToSuccessor(answer) => drop(answer.send(self.state_for_successor())),
-        }
     }
 
     /// Leads the ward's calls to the latest incarnation.
@@ -552,215 +417,5 @@ impl Pool {
             newcomer,
             orders,
         })
-    }
-
-    /// Whether a process has ended well after good work, as workers do to be started again. That is no crash.
-    fn has_recycled_itself(&self, number: u64, ended: &Ended) -> bool {
-        let has_worked = self.ready().any(|it| it.worker.number == number && it.worker.state().has_answered);
-        let is_started_again = self.is_up() && self.run.spec.restart == Restart::Permanent;
-        ended.kind == ExitKind::Done && has_worked && is_started_again
-    }
-
-    fn copy_ended(&mut self, number: u64, mut ended: Ended) {
-        let is_our_shortage = ended.is_out_of_memory && self.run.incarnation.home.machine.has_reservations();
-        if is_our_shortage {
-            self.look_for_kills();
-            self.end_trial(Progress::Hindered(why_ended(ended.error.as_ref()).to_owned()));
-        }
-        self.spare_ended(number);
-        let has_recycled_itself = self.has_recycled_itself(number, &ended);
-        if !has_recycled_itself {
-            self.ended_in_trial(number, &ended);
-        }
-        self.leftovers.extend(ended.leftover.take());
-        let Some(index) = self.members.iter().position(|member| member.worker.number == number) else {
-            return;
-        };
-        let member = self.members.remove(index);
-        self.publish_ready();
-        if let Some(error) = ended.unclean_stop.take() {
-            self.report_unclean_stop(&member.worker, error);
-        }
-        let mut exit = v1::CopyExit { copy: number, ..Default::default() };
-        if has_recycled_itself {
-            let calls = member.worker.state().total_calls;
-            exit.text =
-                format!("{} was recycled: it exited without an error after call {calls}", member.worker);
-            return self.report(Some(exit));
-        }
-        if (member.stage == Stage::Leaving || ended.kind == ExitKind::Stopped) && ended.error.is_none() {
-            let recycled =
-                |why| v1::CopyExit { text: format!("{} was recycled: {why}", member.worker), ..exit };
-            return self.report(member.worn_out.map(recycled));
-        }
-        if member.worker.state().has_just_failed() && !is_our_shortage {
-            exit.requests = std::mem::take(&mut member.worker.state().lost);
-        }
-        match &mut self.end {
-            // This is why the incarnation ends.
-            Some(end) if member.is_stuck() && end.error.is_none() => {
-                end.error = ended.error;
-                self.report(Some(exit));
-            }
-            _ if self.phase == Phase::Down => {}
-            // It has had earlier settings, or is no longer wanted. So its failure says nothing about the copies that start now.
-            _ if member.stage == Stage::Leaving && member.ready.is_none() => {}
-            _ => self.copy_failed(
-                &member.worker.to_string(),
-                exit,
-                member.ready.map(|(since, _)| since),
-                ended,
-            ),
-        }
-    }
-
-    /// A copy has outlasted its grace, or has failed in it. If the incarnation ends with it, that end says so.
-    fn report_unclean_stop(&mut self, worker: &Endpoint, error: wardkeep_proto::Error) {
-        if let Some(end) = &mut self.end {
-            end.unclean_stop = Some(error);
-            return;
-        }
-        let of = &self.run.incarnation;
-        let error = error.at(&of.home.node, &of.ward, of.number);
-        of.home.error_buffer.write(&error);
-        self.report_event(v1::CopyExit {
-            copy: worker.number,
-            text: format!("{worker}: {}", error.what()),
-            error: Some(error.into_proto()),
-            is_unclean_stop: true,
-            ..Default::default()
-        });
-    }
-
-    /// Tells operators about something that does not count as the replacement of a copy.
-    fn report_event(&self, event: v1::CopyExit) {
-        tracing::warn!(ward = %self.run.incarnation.ward, "{}", wardkeep_proto::text::clean(&event.text));
-        let exit = Some(Box::new(event));
-        self.tell(WardEvent::Copies {
-            slot: self.run.incarnation.slot,
-            copies: Box::new(self.reported.clone()),
-            exit,
-        });
-    }
-
-    /// A copy has ended on its own. If it was the last ready process, the incarnation ends with it, and the steward decides.
-    fn copy_failed(
-        &mut self,
-        name: &str,
-        mut exit: v1::CopyExit,
-        ready_since: Option<Instant>,
-        ended: Ended,
-    ) {
-        let goes_on = self.outlook.restarts_in_place || self.gap.awaits_way_back();
-        if self.is_up() && self.ready().next().is_none() && !goes_on {
-            self.stop(self.run.spec.grace, ended);
-            return self.report(Some(exit));
-        }
-        let (now, of) = (Instant::now(), &self.run.incarnation);
-        let error = ended.error.map(|error| error.at(&of.home.node, &of.ward, of.number));
-        error.iter().for_each(|error| of.home.error_buffer.write(error));
-        let what = why_ended(error.as_ref());
-        let then = if self.outlook.restarts_in_place { "" } else { ", and is replaced" };
-        exit.text = format!("{name} has failed{then}: {what:.400}");
-        if ready_since.is_none() {
-            self.failed_start = Some(format!("new copies fail to start: {what:.400}; the node keeps trying"));
-        } else {
-            self.last_failures = [Some(now), self.last_failures[0]];
-            if self.copies_keep_failing() {
-                self.incident =
-                    Some((format!("several copies have failed within a minute: {what:.400}"), now));
-            }
-        }
-        // Its callers' failures count for some time. They are not seen to be calls to it, so only this explains them.
-        if self.run.program.protocol == Protocol::None && !self.run.program.is_background() {
-            self.incident = Some((format!("it has failed within the last minute: {what:.400}"), now));
-        }
-        if ready_since.is_some_and(|since| now - since > STABLE_AFTER) {
-            self.backoff.failures = 0;
-        } else {
-            self.backoff.fail(now, PAUSES);
-        }
-        exit.error = error.map(|error| error.into_proto());
-        self.publish_offer();
-        self.report(Some(exit));
-    }
-
-    fn copies_keep_failing(&self) -> bool {
-        matches!(self.last_failures, [Some(last), Some(before)] if last - before < SHOWN_FOR && last.elapsed() < SHOWN_FOR)
-    }
-
-    /// Why other machines can reach a copy.
-    fn open_port(&self) -> Option<String> {
-        self.ready().find_map(|member| member.worker.state().open_port.clone())
-    }
-
-    /// See [`v1::Copies::other_processes`].
-    fn other_processes(&self) -> Vec<v1::CopyProcess> {
-        let of_member = |member: &Member| match member.stage {
-            Stage::Ready => None,
-            Stage::Starting => Some(member.worker.process("starting")),
-            Stage::Leaving => Some(member.worker.process("finishing its work")),
-        };
-        let on_trial = self.trial_members().map(|it| it.worker.process("part of a trial"));
-        let spares = self.spares.iter().map(|it| it.member.worker.process("serving old assets"));
-        self.members.iter().filter_map(of_member).chain(on_trial).chain(spares).collect()
-    }
-
-    /// Tells the table of wards about the copies, if there is news.
-    fn report(&mut self, exit: Option<v1::CopyExit>) {
-        let of =
-            |stage| Vec::from_iter(self.members.iter().filter(|it| it.stage == stage).map(|it| &*it.worker));
-        let facts = Facts {
-            wanted: self.outlook.wanted,
-            starting: of(Stage::Starting),
-            ready: of(Stage::Ready),
-            candidate: self.trial.as_ref().and_then(Trial::starting_candidate),
-            slow_start: self.run.spec.start_timeout.unwrap_or(SLOW_START),
-            of_containers: self.outlook.problem.clone(),
-            failed_start: self.failed_start.as_deref(),
-            waits_for: self.room.stops_first.as_deref().or(self.waits_for.as_deref()),
-            worse: self.worse.as_deref(),
-            incident: self.incident.as_ref(),
-        };
-        let Wording { ready, problem, notice, is_hopeless, status } = problems::describe(&facts);
-        let to_replace = self.to_replace.filter(|_| self.is_up()).map_or(0, |(copy, _)| copy);
-        let copies = v1::Copies {
-            wanted: facts.wanted as u32,
-            ready: ready as u32,
-            problem: problem
-                .or_else(|| self.open_port())
-                .filter(|_| self.is_up())
-                .map(secrets::hidden)
-                .unwrap_or_default(),
-            notice: notice.filter(|_| self.is_up()).map(secrets::hidden).unwrap_or_default(),
-            cannot_start: is_hopeless && self.is_up(),
-            to_replace,
-            release: None,
-            releases: None,
-            keep_failing: self.copies_keep_failing(),
-            containers: self.outlook.report.clone(),
-            processes: facts.ready.iter().map(|worker| worker.process("")).collect(),
-            other_processes: self.other_processes(),
-            no_room: self.no_room_for_second_copy().unwrap_or_default(),
-            replaced: self.reported.replaced + u64::from(exit.is_some()),
-            would_have_replaced: self.reported.would_have_replaced,
-        };
-        if self.is_up() {
-            self.run.incarnation.set_status(status);
-        }
-        if !copies.problem.is_empty() && copies.problem != self.reported.problem {
-            tracing::warn!(ward = %self.run.incarnation.ward, "{}", wardkeep_proto::text::clean(&copies.problem));
-        }
-        if !copies.notice.is_empty() && copies.notice != self.reported.notice {
-            tracing::info!(ward = %self.run.incarnation.ward, "{}", wardkeep_proto::text::clean(&copies.notice));
-        }
-        if copies != self.reported || exit.is_some() {
-            self.reported = copies.clone();
-            self.tell(WardEvent::Copies {
-                slot: self.run.incarnation.slot,
-                copies: Box::new(copies),
-                exit: exit.map(Box::new),
-            });
-        }
     }
 }

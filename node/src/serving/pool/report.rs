@@ -1,0 +1,114 @@
+//! Tells the table of wards about the copies of a pool, and about what has happened to them.
+
+use wardkeep_proto::v1;
+use wardkeep_server::secrets;
+
+use super::{
+    Member, Pool, SLOW_START, Trial,
+    problems::{self, Facts, Wording},
+};
+use crate::{serving::plan::Stage, ward::WardEvent};
+
+impl Pool {
+    /// Tells the table of wards about the copies, if there is news.
+    pub(super) fn report(&mut self, exit: Option<v1::CopyExit>) {
+        let of =
+            |stage| Vec::from_iter(self.members.iter().filter(|it| it.stage == stage).map(|it| &*it.worker));
+        let facts = Facts {
+            wanted: self.outlook.wanted,
+            starting: of(Stage::Starting),
+            ready: of(Stage::Ready),
+            candidate: self.trial.as_ref().and_then(Trial::starting_candidate),
+            slow_start: self.run.spec.start_timeout.unwrap_or(SLOW_START),
+            of_containers: self.outlook.problem.clone(),
+            failed_start: self.failed_start.as_deref(),
+            waits_for: self.room.stops_first.as_deref().or(self.waits_for.as_deref()),
+            worse: self.worse.as_deref(),
+            incident: self.incident.as_ref(),
+        };
+        let Wording { ready, problem, notice, is_hopeless, status } = problems::describe(&facts);
+        let to_replace = self.to_replace.filter(|_| self.is_up()).map_or(0, |(copy, _)| copy);
+        let copies = v1::Copies {
+            wanted: facts.wanted as u32,
+            ready: ready as u32,
+            problem: problem
+                .or_else(|| self.open_port())
+                .filter(|_| self.is_up())
+                .map(secrets::hidden)
+                .unwrap_or_default(),
+            notice: notice.filter(|_| self.is_up()).map(secrets::hidden).unwrap_or_default(),
+            cannot_start: is_hopeless && self.is_up(),
+            to_replace,
+            release: None,
+            releases: None,
+            keep_failing: self.copies_keep_failing(),
+            containers: self.outlook.report.clone(),
+            processes: facts.ready.iter().map(|worker| worker.process("")).collect(),
+            other_processes: self.other_processes(),
+            no_room: self.no_room_for_second_copy().unwrap_or_default(),
+            replaced: self.reported.replaced + u64::from(exit.is_some()),
+            would_have_replaced: self.reported.would_have_replaced,
+        };
+        if self.is_up() {
+            self.run.incarnation.set_status(status);
+        }
+        if !copies.problem.is_empty() && copies.problem != self.reported.problem {
+            tracing::warn!(ward = %self.run.incarnation.ward, "{}", wardkeep_proto::text::clean(&copies.problem));
+        }
+        if !copies.notice.is_empty() && copies.notice != self.reported.notice {
+            tracing::info!(ward = %self.run.incarnation.ward, "{}", wardkeep_proto::text::clean(&copies.notice));
+        }
+        if copies != self.reported || exit.is_some() {
+            self.reported = copies.clone();
+            self.tell(WardEvent::Copies {
+                slot: self.run.incarnation.slot,
+                copies: Box::new(copies),
+                exit: exit.map(Box::new),
+            });
+        }
+    }
+
+    /// Tells operators about something that does not count as the replacement of a copy.
+    pub(super) fn report_event(&self, event: v1::CopyExit) {
+        tracing::warn!(ward = %self.run.incarnation.ward, "{}", wardkeep_proto::text::clean(&event.text));
+        let exit = Some(Box::new(event));
+        self.tell(WardEvent::Copies {
+            slot: self.run.incarnation.slot,
+            copies: Box::new(self.reported.clone()),
+            exit,
+        });
+    }
+
+    /// With `--observe`: makes one event for each copy that would have been replaced.
+    pub(super) fn report_kept_copies(&mut self) {
+        let mut news = Vec::new();
+        for member in self.members.iter_mut().filter(|it| !it.is_reported_as_kept) {
+            let Some(why) = member.worker.state().would_be_replaced.clone() else { continue };
+            member.is_reported_as_kept = true;
+            let text = format!("{} would have been replaced without --observe: it {why}", member.worker);
+            news.push(v1::CopyExit { copy: member.worker.number, text, ..Default::default() });
+        }
+
+        for event in news {
+            self.reported.would_have_replaced += 1;
+            self.report_event(event);
+        }
+    }
+
+    /// Why other machines can reach a copy.
+    fn open_port(&self) -> Option<String> {
+        self.ready().find_map(|member| member.worker.state().open_port.clone())
+    }
+
+    /// See [`v1::Copies::other_processes`].
+    fn other_processes(&self) -> Vec<v1::CopyProcess> {
+        let of_member = |member: &Member| match member.stage {
+            Stage::Ready => None,
+            Stage::Starting => Some(member.worker.process("starting")),
+            Stage::Leaving => Some(member.worker.process("finishing its work")),
+        };
+        let on_trial = self.trial_members().map(|it| it.worker.process("part of a trial"));
+        let spares = self.spares.iter().map(|it| it.member.worker.process("serving old assets"));
+        self.members.iter().filter_map(of_member).chain(on_trial).chain(spares).collect()
+    }
+}
