@@ -39,7 +39,7 @@ fn has_worked(container: &Container, before: Usage, after: Usage) -> bool {
 }
 
 /// Keeps the activity of a copy up to date. If the engine does not measure it, it counts as idle.
-pub(super) async fn watch(engine: &dyn Engine, container: &Container, worker: &Endpoint) -> Infallible {
+pub(super) async fn watch(engine: &dyn Engine, container: &Container, endpoint: &Endpoint) -> Infallible {
     let service = engine.service();
     let unhealthy = || {
         same_run(&service.borrow(), container).filter(|it| matches!(it.health, Health::Failing(_))).cloned()
@@ -60,7 +60,7 @@ pub(super) async fn watch(engine: &dyn Engine, container: &Container, worker: &E
         } else {
             windows = 0;
         }
-        worker.state().activity = if Instant::now() < busy_until {
+        endpoint.state().activity = if Instant::now() < busy_until {
             Activity::Busy
         } else if windows < QUIET_WINDOWS {
             Activity::Unknown

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use wardkeep_steward::{Standing, Symptom};
 
-/// Least time between two calls to a suspected copy, and to a convicted one.
+/// Least time between two calls to a suspected copy, and to an outlier.
 const TRIAL_PAUSE: Duration = Duration::from_millis(400);
 
-const CONVICT_PAUSE: Duration = Duration::from_secs(2);
+const OUTLIER_PAUSE: Duration = Duration::from_secs(2);
 
 /// After each so many tests, a copy's share of the calls gets smaller, until it is this part of its first share.
 const TESTS_PER_STEP: usize = 4;
@@ -41,7 +41,7 @@ pub(super) struct Avoidance {
     pub(super) pause: Duration,
     /// It gets its share while the others have no free worker. A few long requests can make a good copy look slow.
     pub(super) helps_out: bool,
-    pub(super) is_convicted: bool,
+    pub(super) is_outlier: bool,
 }
 
 impl Avoidance {
@@ -52,9 +52,9 @@ impl Avoidance {
             Standing::Suspected(evidence) => Some(Self {
                 pause: TRIAL_PAUSE,
                 helps_out: evidence.symptom == Symptom::Slowness,
-                is_convicted: false,
+                is_outlier: false,
             }),
-            _ => Some(Self { pause: CONVICT_PAUSE, helps_out: false, is_convicted: true }),
+            _ => Some(Self { pause: OUTLIER_PAUSE, helps_out: false, is_outlier: true }),
         }
     }
 }

@@ -33,7 +33,7 @@ struct BackgroundCopy {
     run: Arc<Run>,
     /// See [`Incarnation::for_copy`].
     own: Arc<Incarnation>,
-    worker: Arc<Endpoint>,
+    endpoint: Arc<Endpoint>,
     changed: Arc<Notify>,
 }
 
@@ -54,13 +54,13 @@ impl Run {
         changed: Arc<Notify>,
     ) -> Launched {
         let nowhere = self.upstream(Address::Unix(PathBuf::new()));
-        let worker =
+        let endpoint =
             Endpoint::new(own.copy(), Place::Group(begun.group()), nowhere, origin, own.calls().clone());
         if begun.is_ready() {
-            worker.state().set_ready(Arc::default());
+            endpoint.state().set_ready(Arc::default());
         }
-        let copy = BackgroundCopy { run: self, own, worker: worker.clone(), changed };
-        (worker, copy.run(begun, orders).boxed())
+        let copy = BackgroundCopy { run: self, own, endpoint: endpoint.clone(), changed };
+        (endpoint, copy.run(begun, orders).boxed())
     }
 }
 
@@ -110,7 +110,7 @@ impl BackgroundCopy {
         let mut limit = self.run.spec.start_timeout;
         let mut waited = Duration::ZERO;
         self.note_not_ready();
-        while !self.worker.state().health.has_been_ready() && !self.own.is_copy_ready() {
+        while !self.endpoint.state().health.has_been_ready() && !self.own.is_copy_ready() {
             self.step().await;
             waited += STEP;
             if let Some(more) = self.own.take_start_extension() {
@@ -127,10 +127,10 @@ impl BackgroundCopy {
         let mut silent_for = Duration::ZERO;
         loop {
             self.step().await;
-            self.worker.state().has_answered = ready_at.elapsed() >= FIRST_SECONDS;
+            self.endpoint.state().has_answered = ready_at.elapsed() >= FIRST_SECONDS;
             silent_for = if pulses.pulsed(&self.own.heart) { Duration::ZERO } else { silent_for + STEP };
             let Some(limit) = self.run.spec.pulse_timeout else { continue };
-            if silent_for >= limit / 2 && self.worker.outgoing.excuse(limit) {
+            if silent_for >= limit / 2 && self.endpoint.outgoing.excuse(limit) {
                 silent_for = Duration::ZERO;
             }
             if silent_for >= limit {
@@ -142,17 +142,17 @@ impl BackgroundCopy {
     async fn step(&self) {
         sleep(STEP).await;
         if let Some(status) = self.own.status() {
-            self.worker.state().status.clone_from(&status);
+            self.endpoint.state().status.clone_from(&status);
         }
     }
 
     fn note_not_ready(&self) {
         let why = if self.run.program.notify { "has not sent READY=1" } else { "has not passed its probe" };
-        self.worker.note(Event::CheckFailed(Fault::NotReady(why.to_owned())));
+        self.endpoint.note(Event::CheckFailed(Fault::NotReady(why.to_owned())));
     }
 
     fn note_ready(&self) {
-        let mut state = self.worker.state();
+        let mut state = self.endpoint.state();
         let offer = state.offer.clone().unwrap_or_default();
         state.set_ready(offer);
         self.changed.notify_one();

@@ -50,14 +50,14 @@ const LAST_MOMENT: Duration = Duration::from_secs(1);
 pub(super) struct Checks {
     pub(super) run: Arc<Run>,
     pub(super) settings: offer::Settings,
-    pub(super) worker: Arc<Endpoint>,
+    pub(super) endpoint: Arc<Endpoint>,
     pub(super) changed: Arc<Notify>,
 }
 
 impl Checks {
     pub(super) fn source(&self) -> Source<'_> {
         let Incarnation { ward, number, .. } = &*self.run.incarnation;
-        Source { ward, incarnation: *number, copy: self.worker.number }
+        Source { ward, incarnation: *number, copy: self.endpoint.number }
     }
 
     /// Returns when its checks have failed for too long: "after 5s, because it ...".
@@ -67,19 +67,19 @@ impl Checks {
         let mut starvation = None;
         loop {
             sleep(step).await;
-            let Some(Failure { fault, since }) = self.worker.state().health.failed_checks().cloned() else {
+            let Some(Failure { fault, since }) = self.endpoint.state().health.failed_checks().cloned() else {
                 starvation = None;
                 lasted = Duration::ZERO;
                 continue;
             };
             if let (Fault::Silent, Some(group), Some(limit)) =
-                (&fault, self.worker.group(), self.run.spec.pulse_timeout)
+                (&fault, self.endpoint.group(), self.run.spec.pulse_timeout)
                 && starvation.get_or_insert_with(|| Starvation::of(group)).goes_on(limit)
             {
                 continue;
             }
 
-            let mut state = self.worker.state();
+            let mut state = self.endpoint.state();
             lasted = since.elapsed().min(lasted + step);
             let is_unreachable = state.health.has_been_ready()
                 && !state.may_be_finishing()
@@ -99,7 +99,7 @@ impl Checks {
             let may_wait =
                 state.health.has_been_ready() && matches!(fault, Fault::Silent | Fault::NotReady(_));
             if may_wait
-                && limit.is_some_and(|limit| lasted >= limit / 2 && self.worker.outgoing.excuse(limit))
+                && limit.is_some_and(|limit| lasted >= limit / 2 && self.endpoint.outgoing.excuse(limit))
             {
                 lasted = Duration::ZERO;
             }
@@ -114,15 +114,15 @@ impl Checks {
         let is_wanted = || {
             let is_allowed = self.run.route.record.rules.load().replace_frozen;
             if is_allowed && self.run.observes() {
-                self.worker.note_replacement("neither answers nor uses the processor".to_owned());
+                self.endpoint.note_replacement("neither answers nor uses the processor".to_owned());
                 return false;
             }
             is_allowed
         };
-        let lasted = frozen::watch(&self.worker, self.run.time_for_last_calls(), is_wanted).await;
-        if self.worker.group().is_some() {
+        let lasted = frozen::watch(&self.endpoint, self.run.time_for_last_calls(), is_wanted).await;
+        if self.endpoint.group().is_some() {
             // Even SIGKILL may not reach it.
-            self.worker.upstream.close();
+            self.endpoint.upstream.close();
         }
         format!("was frozen: it has neither answered nor used the processor for {lasted:?}")
     }
@@ -132,16 +132,16 @@ impl Checks {
         let (started, probe) = (Instant::now(), self.run.program.probe.as_ref());
         let (interval, patience) =
             probe.map_or((CHECK_INTERVAL, CHECK_INTERVAL), |it| (it.interval, it.timeout));
-        let unhealthy = |fault| self.worker.note(Event::CheckFailed(fault));
+        let unhealthy = |fault| self.endpoint.note(Event::CheckFailed(fault));
         let mut calls_before = 0;
         loop {
             // A new connection, as the next call may need one. It runs on the control loop's runtime: that of the
             // calls may be stuck.
-            let upstream = Upstream::new(self.worker.upstream.address.clone());
-            let known = self.worker.state().offer.clone();
-            let gate = self.worker.state().health.gate().cloned();
+            let upstream = Upstream::new(self.endpoint.upstream.address.clone());
+            let known = self.endpoint.state().offer.clone();
+            let gate = self.endpoint.state().health.gate().cloned();
             let is_gated = gate.is_some();
-            let mut asked = match &self.worker.upstream.http {
+            let mut asked = match &self.endpoint.upstream.http {
                 _ if is_gated || self.run.program.protocol == Protocol::None => {
                     std::future::ready(gate.map_or_else(|| Ok(known.clone().unwrap_or_default()), Err))
                         .boxed()
@@ -149,7 +149,7 @@ impl Checks {
                 Some(http) => async {
                     // It may have answered since a long request began. Then no further request need come, as the
                     // other copies have less to do.
-                    if frozen::is_stopped_with_calls(&self.worker) {
+                    if frozen::is_stopped_with_calls(&self.endpoint) {
                         http.ping().await?;
                     }
                     offer::ask_http(http, &self.run.route, known.clone()).await
@@ -165,12 +165,12 @@ impl Checks {
             match answer.unwrap_or(Err(Fault::Silent)) {
                 Ok(offer) => {
                     if known.is_none() {
-                        size::note_when_ready(&self.worker).await;
+                        size::note_when_ready(&self.endpoint).await;
                     }
                     if known.as_ref().is_none_or(|known| !Arc::ptr_eq(known, &offer)) {
                         self.changed.notify_one();
                     }
-                    self.worker.state().set_ready(offer);
+                    self.endpoint.state().set_ready(offer);
                 }
                 Err(fault @ Fault::NotListening(_))
                     if known.is_none() && started.elapsed() > WRONG_PORT_AFTER =>
@@ -181,7 +181,7 @@ impl Checks {
                 Err(fault) => unhealthy(fault),
             }
             let (is_ready, is_idle) = {
-                let state = self.worker.state();
+                let state = self.endpoint.state();
                 let had_calls = std::mem::replace(&mut calls_before, state.total_calls) != state.total_calls;
                 (state.health.has_been_ready(), !had_calls && state.health.is_ready())
             };
@@ -190,7 +190,7 @@ impl Checks {
                 POLL_INTERVAL
             } else if !is_ready {
                 (started.elapsed() / 10).clamp(POLL_INTERVAL, CHECK_INTERVAL)
-            } else if is_idle && probe.is_none() && self.worker.group().is_none() {
+            } else if is_idle && probe.is_none() && self.endpoint.group().is_none() {
                 IDLE_CHECK_INTERVAL
             } else {
                 interval
@@ -201,9 +201,9 @@ impl Checks {
 
     /// Looks where a copy listens that cannot be reached. If only its IP address differs, the next check goes there.
     async fn wrong_port(&self) -> Option<Fault> {
-        let expected = &self.worker.upstream.address;
-        let Some(group) = self.worker.group() else {
-            return (self.worker.started.at.elapsed() >= CLOSED_PORT_AFTER)
+        let expected = &self.endpoint.upstream.address;
+        let Some(group) = self.endpoint.group() else {
+            return (self.endpoint.started.at.elapsed() >= CLOSED_PORT_AFTER)
                 .then(|| Fault::ClosedPort(expected.to_string()));
         };
         let listeners = spawn_blocking(move || inspect::listeners(group)).await.ok()?;
@@ -220,7 +220,7 @@ impl Checks {
     /// Waits for the order to leave, and then for the last calls. Returns how long the process may take to exit, or
     /// `None` as soon as it is found to be stuck.
     pub(super) async fn leave(&self, mut orders: Orders) -> Option<Duration> {
-        let mut answers = pin!(frozen::answers(&self.worker).fuse());
+        let mut answers = pin!(frozen::answers(&self.endpoint).fuse());
         loop {
             let Ok(Some(leave)) = orders.wait_for(Option::is_some).await.map(|leave| *leave) else {
                 return Some(Duration::ZERO);
@@ -231,14 +231,14 @@ impl Checks {
             let is_drained = self.is_drained(leave);
             // A server with one thread answers only when it has finished the call whose caller has left.
             let may_be_working =
-                self.worker.state().abandoned_at.is_some() && leave.since.elapsed() < leave.patience;
+                self.endpoint.state().abandoned_at.is_some() && leave.since.elapsed() < leave.patience;
             if is_drained && !may_be_working {
                 return Some(
                     leave.grace.saturating_sub(leave.since.elapsed()).max(leave.grace.min(LAST_MOMENT)),
                 );
             }
             tokio::select! {
-                () = &mut answers, if is_drained => self.worker.state().abandoned_at = None,
+                () = &mut answers, if is_drained => self.endpoint.state().abandoned_at = None,
                 () = sleep(POLL_INTERVAL) => {}
             }
         }
@@ -249,7 +249,7 @@ impl Checks {
         if since.elapsed() < patience && has_predecessor() {
             return false;
         }
-        let state = self.worker.state();
+        let state = self.endpoint.state();
         // A stream may never end. But a silent copy may be in the middle of its work for one.
         let for_streams = if state.health.is_given_up() { patience } else { grace };
         let time_for = |call: &CallInProgress| {

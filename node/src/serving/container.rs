@@ -79,12 +79,12 @@ impl Run {
         let outgoing = CopyCalls::new(&self.incarnation.home.outgoing, self.incarnation.slot, number);
         let place = Place::Container(engine.clone(), container.clone());
         let address = Address::Container(engine.clone(), container.clone());
-        let worker = Endpoint::new(number, place, self.upstream(address), origin, outgoing);
+        let endpoint = Endpoint::new(number, place, self.upstream(address), origin, outgoing);
         if self.program.protocol == Protocol::None {
-            worker.state().activity = Activity::Unknown;
+            endpoint.state().activity = Activity::Unknown;
         }
         Observer {
-            checks: Checks { settings: offer::Settings::of(&self.program), run: self, worker, changed },
+            checks: Checks { settings: offer::Settings::of(&self.program), run: self, endpoint, changed },
             engine,
         }
     }
@@ -114,7 +114,7 @@ impl Observer {
             loop {
                 let now = same_run(&service.borrow_and_update(), container).cloned();
                 let gate = now.and_then(|it| gate(&it, self.checks.run.program.protocol, true));
-                self.checks.worker.note(Event::Gated(gate));
+                self.checks.endpoint.note(Event::Gated(gate));
                 if service.changed().await.is_err() {
                     pending::<!>().await;
                 }
@@ -133,8 +133,8 @@ impl Observer {
 
     /// Returns when this run of the container has ended, or the copy has been told to leave and has finished its calls.
     pub(super) async fn run(&self, container: &Container, orders: Orders) -> Ended {
-        let Checks { run, worker, changed, .. } = &self.checks;
-        self.engine.count_calls_in(&container.id, Arc::<CopyCalls>::downgrade(&worker.outgoing));
+        let Checks { run, endpoint, changed, .. } = &self.checks;
+        self.engine.count_calls_in(&container.id, Arc::<CopyCalls>::downgrade(&endpoint.outgoing));
         let mut output = Box::pin(read_output(&*self.engine, container, self.checks.source(), &run.tail));
         let mut service = self.engine.service();
         let is_watched = run.program.protocol == Protocol::None;
@@ -142,27 +142,27 @@ impl Observer {
             biased;
             () = service.wait_for(|service| same_run(service, container).is_none()).map(drop) => {}
             _ = self.checks.leave(orders) => {
-                worker.upstream.http.iter().for_each(|http| http.close_idle());
+                endpoint.upstream.http.iter().for_each(|http| http.close_idle());
                 return Ended::new(ExitKind::Stopped);
             }
             never = &mut output => match never {},
             never = self.checks.repeat() => match never {},
             never = self.judge() => match never {},
             never = self.follow_stop_signals(container), if !is_watched => match never {},
-            never = activity::watch(&*self.engine, container, worker), if is_watched => match never {},
+            never = activity::watch(&*self.engine, container, endpoint), if is_watched => match never {},
             never = self.measure(container) => match never {},
         }
         changed.notify_one();
         let _ = timeout(LAST_NEWS, output).await;
         // Its network has gone, so nothing else may tell the calls that still wait.
-        worker.upstream.close();
+        endpoint.upstream.close();
         let now = service.borrow().containers.iter().find(|it| it.id == container.id).cloned();
         let comes_back_after_clean_exit =
             now.as_ref().is_some_and(|it| it.is_exit_clean && it.state.is_wanted());
         let Some((_, how)) = now.and_then(|it| it.crash).filter(|(at, _)| *at >= container.started_at) else {
             return Ended::new(ExitKind::Stopped);
         };
-        if comes_back_after_clean_exit && worker.state().has_answered {
+        if comes_back_after_clean_exit && endpoint.state().has_answered {
             return Ended::new(ExitKind::Done);
         }
         let output = run.tail.last_words(self.checks.source());
@@ -175,7 +175,7 @@ impl Observer {
     /// Finds out whether the container serves on after a stop signal. An open port does not show that: gunicorn keeps
     /// its port until it exits, and loses the requests that arrive meanwhile.
     async fn follow_stop_signals(&self, container: &Container) -> Infallible {
-        let Checks { worker, changed, .. } = &self.checks;
+        let Checks { endpoint, changed, .. } = &self.checks;
         let until_stopping_is = async |wanted: bool| {
             let is_stopping = |service: &Service| {
                 same_run(service, container).is_some_and(|it| matches!(it.state, State::Stopping(_)))
@@ -188,10 +188,10 @@ impl Observer {
         };
         loop {
             until_stopping_is(true).await;
-            worker.upstream.http.iter().for_each(|http| http.close_idle());
+            endpoint.upstream.http.iter().for_each(|http| http.close_idle());
             sleep(SIGNAL_TAKES).await;
-            if worker.upstream.handshake().await.is_ok() {
-                worker.note(Event::EngineSaid(health::Engine::AnswersAfterSignal));
+            if endpoint.upstream.handshake().await.is_ok() {
+                endpoint.note(Event::EngineSaid(health::Engine::AnswersAfterSignal));
                 changed.notify_one();
             }
             until_stopping_is(false).await;
@@ -201,7 +201,7 @@ impl Observer {
     /// Notes whether its checks call for a restart.
     async fn judge(&self) -> Infallible {
         let until_unhealthy_is = async |wanted: bool| {
-            while self.checks.worker.state().health.failed_checks().is_some() != wanted {
+            while self.checks.endpoint.state().health.failed_checks().is_some() != wanted {
                 sleep(CHECK_INTERVAL).await;
             }
         };
@@ -212,8 +212,8 @@ impl Observer {
                     what = self.checks.exceeds_limit() => format!("has to be restarted {what}"),
                     what = self.checks.is_frozen() => what,
                 };
-                self.checks.worker.note(Event::Broken(what));
-                while self.checks.worker.state().health.restart_reason().is_some() {
+                self.checks.endpoint.note(Event::Broken(what));
+                while self.checks.endpoint.state().health.restart_reason().is_some() {
                     sleep(CHECK_INTERVAL).await;
                 }
             };
@@ -225,16 +225,16 @@ impl Observer {
     }
 
     async fn measure(&self, container: &Container) -> Infallible {
-        let (mut service, worker) = (self.engine.service(), &self.checks.worker);
+        let (mut service, endpoint) = (self.engine.service(), &self.checks.endpoint);
         let has_trial =
             |service: &Arc<Service>| service.containers.iter().any(|it| it.role == Role::Candidate);
         let mut is_first = true;
-        while !worker.state().health.has_been_ready() {
+        while !endpoint.state().health.has_been_ready() {
             sleep(CHECK_INTERVAL).await;
         }
         loop {
             if let Some(used) = self.engine.usage(&container.id).await {
-                let mut state = worker.state();
+                let mut state = endpoint.state();
                 state.usage = Usage {
                     processes: used.tasks,
                     cpu: used.cpu,

@@ -327,7 +327,7 @@ pub(crate) struct Copies {
     origin: Instant,
     standings: Mutex<Standings>,
     /// All that may have calls: also candidates, and those that finish their last ones.
-    workers: Mutex<Vec<Weak<Endpoint>>>,
+    endpoints: Mutex<Vec<Weak<Endpoint>>>,
     /// Somebody has stopped all containers.
     pub(super) are_stopped: AtomicBool,
     pub(crate) pages: Mutex<Pages>,
@@ -347,7 +347,7 @@ impl Default for Copies {
             siblings,
             origin: Instant::now(),
             standings: Mutex::default(),
-            workers: Mutex::default(),
+            endpoints: Mutex::default(),
             are_stopped: false.into(),
             pages: Mutex::default(),
             line: Arc::default(),
@@ -379,8 +379,8 @@ impl Copies {
     /// Sets who takes calls. After this, no other copy gets a new one.
     pub(super) fn set(&self, ready: Option<Vec<Arc<Endpoint>>>) {
         let standings = self.standings.lock();
-        for worker in ready.iter().flatten() {
-            worker.state().is_withheld = standings.withholds(&worker.started);
+        for endpoint in ready.iter().flatten() {
+            endpoint.state().is_withheld = standings.withholds(&endpoint.started);
         }
         self.ready.send_replace(ready);
         self.count_workers();
@@ -406,7 +406,7 @@ impl Copies {
     fn count_workers(&self) {
         let workers = *self.declared_workers.lock();
         let ready = self.ready.borrow().clone().unwrap_or_default();
-        ready.iter().for_each(|worker| worker.state().occupancy.declared = workers);
+        ready.iter().for_each(|endpoint| endpoint.state().occupancy.declared = workers);
         if let Some(queue) = &*self.queue.lock() {
             queue.set_copies(ready.len());
         }
@@ -414,11 +414,11 @@ impl Copies {
 
     /// Sets which releases get calls only if no other can serve.
     pub(crate) fn set_standings(&self, standings: Standings) {
-        for worker in self.ready.borrow().iter().flatten() {
-            worker.state().is_withheld = standings.withholds(&worker.started);
+        for endpoint in self.ready.borrow().iter().flatten() {
+            endpoint.state().is_withheld = standings.withholds(&endpoint.started);
         }
-        for worker in self.workers.lock().iter().filter_map(Weak::upgrade) {
-            worker.release.store(standings.number_of(&worker.started), Relaxed);
+        for endpoint in self.endpoints.lock().iter().filter_map(Weak::upgrade) {
+            endpoint.release.store(standings.number_of(&endpoint.started), Relaxed);
         }
         *self.standings.lock() = standings;
     }
@@ -441,7 +441,7 @@ impl Copies {
 
     /// The ID by which sessions know the newest copy.
     pub(crate) fn newest_id(&self) -> Option<u32> {
-        self.newest().map(|worker| worker.id())
+        self.newest().map(|endpoint| endpoint.id())
     }
 
     /// Waits until a copy is ready, or it is clear that none will be. Returns `false` if that has taken too long.
@@ -468,26 +468,26 @@ impl Copies {
 
     /// Resets the age of the calls in these slices of a heartbeat, if their copy only waits for a dependency.
     pub(crate) fn excuse_waiting(&self, heart: &Heartbeat, slices: &[usize], limit: Duration) {
-        let mut workers = self.workers.lock();
-        workers.retain(|worker| worker.strong_count() > 0);
-        for worker in workers.iter().filter_map(Weak::upgrade) {
+        let mut endpoints = self.endpoints.lock();
+        endpoints.retain(|endpoint| endpoint.strong_count() > 0);
+        for endpoint in endpoints.iter().filter_map(Weak::upgrade) {
             let is_overdue =
                 |call: &&CallInProgress| slices.iter().any(|slice| call.progress.work.is_in(heart, *slice));
             let overdue = Vec::from_iter(
-                worker.state().calls.values().filter(is_overdue).map(|call| call.progress.clone()),
+                endpoint.state().calls.values().filter(is_overdue).map(|call| call.progress.clone()),
             );
-            if !overdue.is_empty() && worker.outgoing.excuse(limit) {
+            if !overdue.is_empty() && endpoint.outgoing.excuse(limit) {
                 overdue.iter().for_each(|progress| progress.work.renew_unless_paused());
             }
         }
     }
 
     /// Notes a process that has been started.
-    pub(super) fn add(&self, worker: &Arc<Endpoint>) {
-        worker.release.store(self.standings.lock().number_of(&worker.started), Relaxed);
-        let mut workers = self.workers.lock();
-        workers.retain(|worker| worker.strong_count() > 0);
-        workers.push(Arc::downgrade(worker));
+    pub(super) fn add(&self, endpoint: &Arc<Endpoint>) {
+        endpoint.release.store(self.standings.lock().number_of(&endpoint.started), Relaxed);
+        let mut endpoints = self.endpoints.lock();
+        endpoints.retain(|endpoint| endpoint.strong_count() > 0);
+        endpoints.push(Arc::downgrade(endpoint));
     }
 
     /// Describes the latest calls of each copy, if there are several.
@@ -498,10 +498,10 @@ impl Copies {
         max_rate: f64,
         span: Duration,
     ) -> Vec<v1::CallResults> {
-        let describe = |worker: &Arc<Endpoint>| {
-            let mut state = worker.state();
-            let (name, avoided) = (worker.name(), state.avoidance.is_some());
-            let unanswered_for = worker.outgoing.unanswered_for(state.fair_time()).map(duration);
+        let describe = |endpoint: &Arc<Endpoint>| {
+            let mut state = endpoint.state();
+            let (name, avoided) = (endpoint.name(), state.avoidance.is_some());
+            let unanswered_for = endpoint.outgoing.unanswered_for(state.fair_time()).map(duration);
             v1::CallResults {
                 name,
                 avoided,
@@ -522,18 +522,18 @@ impl Copies {
 
     /// How each copy was started, the oldest first.
     pub(crate) fn started(&self) -> Vec<Started> {
-        self.ready.borrow().iter().flatten().map(|worker| worker.started.clone()).collect()
+        self.ready.borrow().iter().flatten().map(|endpoint| endpoint.started.clone()).collect()
     }
 
     /// The calls of each copy so far.
     pub(crate) fn totals(&self, stats: &ProcessStats) -> Vec<Totals> {
-        let of = |worker: &Arc<Endpoint>| {
-            let calls = worker.state().total_calls;
+        let of = |endpoint: &Arc<Endpoint>| {
+            let calls = endpoint.state().total_calls;
             Totals {
-                number: worker.number,
-                usage: worker.usage(stats),
+                number: endpoint.number,
+                usage: endpoint.usage(stats),
                 calls,
-                outgoing: worker.outgoing.counts(),
+                outgoing: endpoint.outgoing.counts(),
             }
         };
         self.ready.borrow().iter().flatten().map(of).collect()
@@ -546,15 +546,15 @@ impl Copies {
 
     /// The process group of each copy.
     pub(crate) fn groups(&self) -> Vec<i32> {
-        self.ready.borrow().iter().flatten().filter_map(|worker| worker.group()).collect()
+        self.ready.borrow().iter().flatten().filter_map(|endpoint| endpoint.group()).collect()
     }
 
     /// Records what each copy uses, and returns the sum.
     pub(crate) fn measure(&self, stats: &ProcessStats) -> Usage {
         let (mut sum, mut cpu) = (Usage::default(), self.cpu.lock());
-        for worker in self.ready.borrow().iter().flatten() {
-            let now = worker.usage(stats);
-            let mut state = worker.state();
+        for endpoint in self.ready.borrow().iter().flatten() {
+            let now = endpoint.usage(stats);
+            let mut state = endpoint.state();
             *cpu += now.cpu.saturating_sub(std::mem::replace(&mut state.counted_cpu, now.cpu));
             state.usage = now;
             sum.processes += now.processes;

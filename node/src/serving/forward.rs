@@ -132,7 +132,7 @@ impl Forwarding {
                 Ok(None) => return self.give_up(history),
                 Err(full) => return self.give_up(history.or_else(full.error(self.context.ward()))),
             };
-            let worker = lease.worker.clone();
+            let endpoint = lease.endpoint.clone();
 
             let fault = match self.attempt(lease, payload, &history.tried).await {
                 Ok(reply) => {
@@ -143,9 +143,9 @@ impl Forwarding {
             };
 
             if self.may_repeat && !self.is_safe && fault == Fault::Closed {
-                history.may_still_run |= !Box::pin(worker.ends_soon()).await;
+                history.may_still_run |= !Box::pin(endpoint.ends_soon()).await;
             }
-            match self.after_fault(&mut history, &worker, &fault, payload.can_be_sent()) {
+            match self.after_fault(&mut history, &endpoint, &fault, payload.can_be_sent()) {
                 ControlFlow::Continue(()) => {}
                 ControlFlow::Break(Some(reply)) => return reply,
                 ControlFlow::Break(None) => return self.give_up(history),
@@ -215,10 +215,10 @@ impl Forwarding {
         payload: &mut impl Payload,
         tried: &[u64],
     ) -> Result<Response<Body>, Fault> {
-        let worker = lease.worker.clone();
-        self.context.set_copy(worker.outgoing.clone(), worker.id());
+        let endpoint = lease.endpoint.clone();
+        self.context.set_copy(endpoint.outgoing.clone(), endpoint.id());
         if let Some(attempt) = self.context.attempt() {
-            attempt.notes.lock().sent_to(worker.number, worker.release.load(Relaxed));
+            attempt.notes.lock().sent_to(endpoint.number, endpoint.release.load(Relaxed));
         }
 
         let has_choice = self.is_safe && !self.is_session();
@@ -226,9 +226,9 @@ impl Forwarding {
         tokio::select! {
             biased;
             answer = payload.send(self, lease) => answer,
-            () = self.copies.until_stopped(&worker, tried, self.sender_repeats()), if can_move => Err(Fault::Silent),
-            () = until_stream_is_lost(worker.clone(), self.is_safe), if self.streams => Err(Fault::Closed),
-            never = self.copies.look_for_worker(&worker), if has_choice => match never {},
+            () = self.copies.until_stopped(&endpoint, tried, self.sender_repeats()), if can_move => Err(Fault::Silent),
+            () = until_stream_is_lost(endpoint.clone(), self.is_safe), if self.streams => Err(Fault::Closed),
+            never = self.copies.look_for_worker(&endpoint), if has_choice => match never {},
         }
     }
 }

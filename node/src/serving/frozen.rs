@@ -33,34 +33,34 @@ const STEP: Duration = Duration::from_millis(500);
 
 /// Returns when the copy is frozen, and `is_wanted` says that it is to be replaced then. Returns how long it had to be.
 /// One that has work gets the time to `drain` on top of that.
-pub(super) async fn watch(worker: &Endpoint, drain: Duration, is_wanted: impl Fn() -> bool) -> Duration {
+pub(super) async fn watch(endpoint: &Endpoint, drain: Duration, is_wanted: impl Fn() -> bool) -> Duration {
     loop {
         sleep(STEP).await;
         let is_silent = {
-            let state = worker.state();
+            let state = endpoint.state();
             state.health.has_been_ready()
                 && state.health.failed_checks().is_some_and(|it| is_silence(&it.fault))
         };
         if is_silent {
             tokio::select! {
                 biased;
-                () = answers(worker) => worker.note(Event::Answered),
-                limit = rests(worker, drain, &is_wanted) => return limit,
+                () = answers(endpoint) => endpoint.note(Event::Answered),
+                limit = rests(endpoint, drain, &is_wanted) => return limit,
             }
         }
     }
 }
 
 /// Returns when a stream has waited long enough for a copy that is given up. One that may not be repeated waits as long as behind nginx.
-pub(super) async fn until_stream_is_lost(worker: Arc<Endpoint>, may_repeat: bool) {
+pub(super) async fn until_stream_is_lost(endpoint: Arc<Endpoint>, may_repeat: bool) {
     loop {
-        while !worker.state().health.is_given_up() {
-            worker.stopped.notified().await;
+        while !endpoint.state().health.is_given_up() {
+            endpoint.stopped.notified().await;
         }
         if !may_repeat {
             sleep(ASLEEP_FOR - FROZEN_AFTER).await;
         }
-        if worker.state().health.is_given_up() {
+        if endpoint.state().health.is_given_up() {
             return;
         }
     }
@@ -72,18 +72,18 @@ fn is_silence(fault: &Fault) -> bool {
 }
 
 /// Returns when the copy answers a new connection, if only by refusing it.
-pub(super) async fn answers(worker: &Endpoint) {
-    while worker.upstream.handshake().await.is_err_and(|fault| is_silence(&fault)) {
+pub(super) async fn answers(endpoint: &Endpoint) {
+    while endpoint.upstream.handshake().await.is_err_and(|fault| is_silence(&fault)) {
         sleep(STEP).await;
     }
 }
 
 /// Whether callers wait for a copy that a signal has stopped.
-pub(super) fn is_stopped_with_calls(worker: &Endpoint) -> bool {
-    if worker.state().calls.is_empty() {
+pub(super) fn is_stopped_with_calls(endpoint: &Endpoint) -> bool {
+    if endpoint.state().calls.is_empty() {
         return false;
     }
-    match &worker.place {
+    match &endpoint.place {
         &Place::Group(group) => has_stopped_process(group),
         Place::Container(engine, container) => container.get().is_some_and(|container| {
             same_run(&engine.service().borrow(), container).is_some_and(|it| it.is_stopped_by_signal)
@@ -92,8 +92,8 @@ pub(super) fn is_stopped_with_calls(worker: &Endpoint) -> bool {
 }
 
 /// The processor time of a copy, if it does not run now, and whether a signal has stopped it.
-async fn cpu_at_rest(worker: &Endpoint) -> Option<(Option<Duration>, bool)> {
-    match &worker.place {
+async fn cpu_at_rest(endpoint: &Endpoint) -> Option<(Option<Duration>, bool)> {
+    match &endpoint.place {
         &Place::Group(group) => {
             let stats = spawn_blocking(ProcessStats::take).await.ok()?.ok()?;
             Some((stats.cpu_at_rest(group), stats.is_stopped(group)))
@@ -107,28 +107,29 @@ async fn cpu_at_rest(worker: &Endpoint) -> Option<(Option<Duration>, bool)> {
 }
 
 /// Returns when the processes of the copy have not run for too long. Returns that limit.
-async fn rests(worker: &Endpoint, drain: Duration, is_wanted: impl Fn() -> bool) -> Duration {
+async fn rests(endpoint: &Endpoint, drain: Duration, is_wanted: impl Fn() -> bool) -> Duration {
     // Counted in steps, so that time in which the node itself was frozen is left out.
     let (mut before, mut lasted) = (None, Duration::ZERO);
     loop {
         sleep(STEP).await;
-        let (used, is_stopped) = cpu_at_rest(worker).await.unwrap_or_default();
+        let (used, is_stopped) = cpu_at_rest(endpoint).await.unwrap_or_default();
         if is_stopped {
-            worker.stopped.notify_waiters();
+            endpoint.stopped.notify_waiters();
         }
-        let may_wait = worker.upstream.http.is_some() && !is_stopped;
-        let is_waited_for = may_wait && worker.state().calls.values().any(|call| !call.streams);
+        let may_wait = endpoint.upstream.http.is_some() && !is_stopped;
+        let is_waited_for = may_wait && endpoint.state().calls.values().any(|call| !call.streams);
         let has_rested = used.is_some() && std::mem::replace(&mut before, used) == used;
         // A server with one thread may go from call to call, also to one that was cancelled, and never get to a handshake.
-        let is_at_work = !is_stopped && worker.state().finished_at.is_some_and(|at| at.elapsed() < STEP);
+        let is_at_work = !is_stopped && endpoint.state().finished_at.is_some_and(|at| at.elapsed() < STEP);
         lasted = if has_rested && !is_waited_for && !is_at_work { lasted + STEP } else { Duration::ZERO };
         // A server with one thread looks the same while it waits for a call of its own.
-        if lasted >= FROZEN_AFTER / 2 && worker.outgoing.excuse(FROZEN_AFTER) {
+        if lasted >= FROZEN_AFTER / 2 && endpoint.outgoing.excuse(FROZEN_AFTER) {
             lasted = Duration::ZERO;
         }
 
-        let may_be_working = !is_stopped && (worker.state().has_work() || has_predecessor());
-        worker.note(Event::LookedAt { seems_frozen: lasted >= SHOWN_AFTER && !may_wait && !may_be_working });
+        let may_be_working = !is_stopped && (endpoint.state().has_work() || has_predecessor());
+        endpoint
+            .note(Event::LookedAt { seems_frozen: lasted >= SHOWN_AFTER && !may_wait && !may_be_working });
         let limit = if may_wait { ASLEEP_FOR } else { FROZEN_AFTER };
         if lasted < limit || !is_wanted() {
             continue;
@@ -136,7 +137,7 @@ async fn rests(worker: &Endpoint, drain: Duration, is_wanted: impl Fn() -> bool)
         if !may_be_working || lasted >= limit.saturating_add(drain) {
             return limit;
         }
-        worker.note(Event::GivenUp);
-        worker.stopped.notify_waiters();
+        endpoint.note(Event::GivenUp);
+        endpoint.stopped.notify_waiters();
     }
 }

@@ -253,7 +253,7 @@ impl Pool {
 
     fn retire(&mut self, index: usize, grace: Duration, patience: Duration, is_stuck: bool) {
         self.members[index].stage = Stage::Leaving;
-        self.members[index].worker.state().lends_assets = false;
+        self.members[index].endpoint.state().lends_assets = false;
         self.publish_ready();
         self.members[index].orders.send_replace(Some(Leave {
             since: Instant::now(),
@@ -264,8 +264,9 @@ impl Pool {
     }
 
     fn publish_ready(&self) {
-        let takes_calls = |member: &&Member| member.worker.state().health.takes_calls();
-        let mut ready = Vec::from_iter(self.ready().filter(takes_calls).map(|member| member.worker.clone()));
+        let takes_calls = |member: &&Member| member.endpoint.state().health.takes_calls();
+        let mut ready =
+            Vec::from_iter(self.ready().filter(takes_calls).map(|member| member.endpoint.clone()));
         if ready.is_empty() {
             ready.clone_from(&self.outlook.stand_ins);
         }
@@ -315,7 +316,7 @@ impl Pool {
     fn look_at_copies(&mut self) {
         let mut has_news = false;
         for member in self.members.iter_mut().filter(|member| member.stage != Stage::Leaving) {
-            let state = member.worker.state();
+            let state = member.endpoint.state();
             let Some(offer) = &state.offer else { continue };
             let (since, known) = member.ready.get_or_insert_with(|| {
                 (member.stage, self.failed_start, has_news) = (Stage::Ready, None, true);
@@ -323,7 +324,7 @@ impl Pool {
             });
             if known.services != offer.services {
                 let (number, from, to) =
-                    (member.worker.number, known.services.join(", "), offer.services.join(", "));
+                    (member.endpoint.number, known.services.join(", "), offer.services.join(", "));
                 let what = format!(
                     "copy {number} has changed its services from [{from:.150}] to [{to:.150}] while it ran"
                 );
@@ -336,7 +337,7 @@ impl Pool {
         }
         if has_news {
             if let Some(newest) = self.ready().rfind(|it| it.is_of(&self.run)) {
-                self.run.last_ready.store(Some(newest.worker.started.release.clone()));
+                self.run.last_ready.store(Some(newest.endpoint.started.release.clone()));
             }
             self.publish_offer();
             self.publish_ready();
@@ -353,13 +354,13 @@ impl Pool {
             && self
                 .members
                 .iter()
-                .all(|it| it.stage == Stage::Leaving || it.stage == Stage::Ready && !it.is_convicted);
+                .all(|it| it.stage == Stage::Leaving || it.stage == Stage::Ready && !it.is_outlier);
         let (ready, rules) =
-            (Vec::from_iter(self.ready().map(|it| &*it.worker)), self.run.route.record.rules.load());
+            (Vec::from_iter(self.ready().map(|it| &*it.endpoint)), self.run.route.record.rules.load());
         let verdict = results::judge(&self.copies, &ready, &rules, self.run.observes());
         let (asked, allowed) = (self.to_replace.take(), self.allowed.take());
         self.worse = verdict.problem;
-        let Some((copy, evidence)) = verdict.convict.filter(|_| is_calm) else { return };
+        let Some((copy, evidence)) = verdict.outlier.filter(|_| is_calm) else { return };
         if self.run.incarnation.home.asks_to_replace.load(Relaxed) && allowed != Some(copy) {
             let pending = asked.filter(|(asked, at)| *asked == copy && at.elapsed() < ASK_INTERVAL);
             if pending.is_none() {
@@ -370,7 +371,7 @@ impl Pool {
             return;
         }
         self.copies.siblings.lock().replaces(self.copies.now(), self.started + 1);
-        self.members.iter_mut().for_each(|member| member.is_convicted |= member.worker.number == copy);
+        self.members.iter_mut().for_each(|member| member.is_outlier |= member.endpoint.number == copy);
         self.report(Some(v1::CopyExit {
             copy,
             text: format!(
@@ -387,7 +388,7 @@ impl Pool {
         if leaving.stage == Stage::Ready
             && let Some(newest) = self.ready().rfind(|it| !it.is_outdated(&self.run))
         {
-            newest.worker.state().predecessor = Some(leaving.worker.id());
+            newest.endpoint.state().predecessor = Some(leaving.endpoint.id());
         }
     }
 
@@ -402,16 +403,16 @@ impl Pool {
         let newcomer = matches!(what, Launch::Newcomer).then(|| self.newcomer());
 
         let (orders, received) = watch::channel(None);
-        let (worker, process) = run.clone().start(what, number, received, self.changed.clone())?;
-        self.copies.add(&worker);
+        let (endpoint, process) = run.clone().start(what, number, received, self.changed.clone())?;
+        self.copies.add(&endpoint);
         self.processes.push(process.map(move |ended| (number, ended)).boxed());
         Ok(Member {
-            worker,
+            endpoint,
             incarnation: run.incarnation.number,
             stage: Stage::Starting,
             ready: None,
             worn_out: None,
-            is_convicted: false,
+            is_outlier: false,
             is_reported_as_kept: false,
             due_since: None,
             newcomer,

@@ -128,10 +128,12 @@ impl Run {
         let (child, group, way_out) =
             started.map_err(|error| self.failure().start_failed(StartError::new(&program, error)))?;
         let id = group.id().as_raw();
-        let worker = Endpoint::new(number, Place::Group(id), self.upstream(address), origin, outgoing);
-        let copy =
-            Process { checks: Checks { run: self, settings, worker: worker.clone(), changed }, group: id };
-        Ok((worker, copy.run(child, group, orders).inspect(|_| drop((reservation, way_out))).boxed()))
+        let endpoint = Endpoint::new(number, Place::Group(id), self.upstream(address), origin, outgoing);
+        let copy = Process {
+            checks: Checks { run: self, settings, endpoint: endpoint.clone(), changed },
+            group: id,
+        };
+        Ok((endpoint, copy.run(child, group, orders).inspect(|_| drop((reservation, way_out))).boxed()))
     }
 
     pub(super) fn adopt_process(
@@ -162,20 +164,25 @@ impl Run {
         let id = state.process.pid;
         let outgoing = CopyCalls::new(&self.incarnation.home.outgoing, self.incarnation.slot, state.number);
         let (child, group, way_out) = self.incarnation.adopt_process(&program, &outgoing, state.process);
-        let worker = Endpoint::new(state.number, Place::Group(id), self.upstream(address), origin, outgoing);
+        let endpoint =
+            Endpoint::new(state.number, Place::Group(id), self.upstream(address), origin, outgoing);
         if let Some(offer) = state.offer {
-            worker.upstream.http.iter().for_each(|http| http.assume_loaded());
-            let mut known = worker.state();
+            endpoint.upstream.http.iter().for_each(|http| http.assume_loaded());
+            let mut known = endpoint.state();
             known.set_ready(Arc::new(offer::Offer::take_over(offer)));
             known.total_calls = state.calls;
             known.has_answered = state.has_answered;
             known.predecessor = state.sessions_of;
         }
 
-        let checks =
-            Checks { run: self, settings: offer::Settings::of(&program), worker: worker.clone(), changed };
+        let checks = Checks {
+            run: self,
+            settings: offer::Settings::of(&program),
+            endpoint: endpoint.clone(),
+            changed,
+        };
         let copy = Process { checks, group: id };
-        (worker, copy.run(child, group, orders).inspect(|_| drop((reservation, way_out))).boxed())
+        (endpoint, copy.run(child, group, orders).inspect(|_| drop((reservation, way_out))).boxed())
     }
 }
 
@@ -196,7 +203,7 @@ impl Process {
                 what = self.watch() => what,
                 left = self.checks.leave(orders.clone()) => match left {
                     Some(grace) => {
-                        self.checks.worker.upstream.http.iter().for_each(|http| http.close_idle());
+                        self.checks.endpoint.upstream.http.iter().for_each(|http| http.close_idle());
                         return (grace, None);
                     }
                     None => format!("was stuck on a call for {:?}", spec.stall_timeout.unwrap_or_default()),
@@ -227,13 +234,13 @@ impl Process {
                 }
             }
         };
-        self.checks.worker.state().has_exited = ended.leftover.is_none();
-        if self.checks.worker.state().health.failed_checks().is_none() {
-            self.checks.worker.note(Event::CheckFailed(Fault::Closed));
+        self.checks.endpoint.state().has_exited = ended.leftover.is_none();
+        if self.checks.endpoint.state().health.failed_checks().is_none() {
+            self.checks.endpoint.note(Event::CheckFailed(Fault::Closed));
         }
         // Its calls are about to notice, and to record which requests it has lost.
         for _ in 0..25 {
-            if !self.checks.worker.state().calls.is_empty() {
+            if !self.checks.endpoint.state().calls.is_empty() {
                 sleep(POLL_INTERVAL).await;
             }
         }
@@ -247,18 +254,18 @@ impl Process {
             what = self.checks.is_frozen() => what,
             never = self.checks.repeat() => match never {},
             never = self.confine_port() => never,
-            never = size::follow(&self.checks.worker, self.group, &self.checks.run.incarnation.home.machine) => match never {},
+            never = size::follow(&self.checks.endpoint, self.group, &self.checks.run.incarnation.home.machine) => match never {},
         }
     }
 
     /// A fixed address is the owner's own choice.
     async fn confine_port(&self) -> ! {
-        let Checks { run, worker, .. } = &self.checks;
+        let Checks { run, endpoint, .. } = &self.checks;
         let is_ours = !run.program.has_open_port && !matches!(run.serve.listen, Listen::Fixed(_));
-        match &worker.upstream.address {
+        match &endpoint.upstream.address {
             Address::Tcp(address) if is_ours => {
-                let is_ready = || worker.state().offer.is_some();
-                let note = |problem| worker.state().open_port = problem;
+                let is_ready = || endpoint.state().offer.is_some();
+                let note = |problem| endpoint.state().open_port = problem;
                 confine::keep_on_loopback(address.load().port(), self.group, is_ready, note).await
             }
             _ => std::future::pending().await,

@@ -1,6 +1,6 @@
 //! What the pool does about a copy that does worse than the others. [`Siblings`] has the rule.
 //!
-//! A suspected copy gets next to no calls. A convicted one is replaced like one that is recycled, so it loses no call.
+//! A suspected copy gets next to no calls. An outlier is replaced like one that is recycled, so it loses no call.
 
 use wardkeep_steward::{Siblings, Standing};
 
@@ -14,7 +14,7 @@ use crate::ward::rules::Rules;
 #[derive(Default)]
 pub(super) struct Verdict {
     /// The number of the copy to replace, and the evidence.
-    pub(super) convict: Option<(u64, String)>,
+    pub(super) outlier: Option<(u64, String)>,
     /// For operators.
     pub(super) problem: Option<String>,
 }
@@ -24,21 +24,21 @@ pub(super) fn judge(copies: &Copies, ready: &[&Endpoint], rules: &Rules, observe
     let (now, mut verdict) = (copies.now(), Verdict::default());
     let siblings: &mut Siblings<u64> = &mut copies.siblings.lock();
     siblings.tolerate(rules.max_failure_rate);
-    siblings.retain(|number| ready.iter().any(|worker| worker.number == *number));
+    siblings.retain(|number| ready.iter().any(|endpoint| endpoint.number == *number));
     siblings.judge(now);
-    for worker in ready {
-        let (number, standing) = (worker.number, siblings.standing(&worker.number));
-        worker.state().avoidance = Avoidance::of(standing);
+    for endpoint in ready {
+        let (number, standing) = (endpoint.number, siblings.standing(&endpoint.number));
+        endpoint.state().avoidance = Avoidance::of(standing);
         let (evidence, then) = match standing {
             Standing::Convicted(evidence) if !rules.replace_failing => {
                 (evidence, "it is avoided, and not replaced because replace_failing is off")
             }
             Standing::Convicted(evidence) if observes => {
-                worker.note_replacement(evidence.to_string());
+                endpoint.note_replacement(evidence.to_string());
                 (evidence, "it is avoided, and not replaced because of --observe")
             }
             Standing::Convicted(evidence) => {
-                verdict.convict.get_or_insert_with(|| (number, format!("{worker} {evidence}")));
+                verdict.outlier.get_or_insert_with(|| (number, format!("{endpoint} {evidence}")));
                 (evidence, "it is being replaced")
             }
             Standing::Hopeless(evidence) => {
@@ -46,7 +46,7 @@ pub(super) fn judge(copies: &Copies, ready: &[&Endpoint], rules: &Rules, observe
             }
             _ => continue,
         };
-        verdict.problem = Some(format!("{worker} {evidence}; {then}"));
+        verdict.problem = Some(format!("{endpoint} {evidence}; {then}"));
     }
     verdict
 }

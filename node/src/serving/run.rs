@@ -151,13 +151,13 @@ impl Run {
             (Launch::Container(container), Some(engine)) => {
                 let known = Known::new(Container::clone(&container).into());
                 let observer = self.observer(engine, (&container.image, &known), number, changed);
-                let worker = observer.checks.worker.clone();
-                Ok((worker, async move { observer.run(&container, orders).await }.boxed()))
+                let endpoint = observer.checks.endpoint.clone();
+                Ok((endpoint, async move { observer.run(&container, orders).await }.boxed()))
             }
             (Launch::Candidate(image), Some(engine)) => {
                 let known = Known::default();
                 let observer = self.observer(engine, (&image, &known), number, changed);
-                Ok((observer.checks.worker.clone(), observer.run_candidate(image, known, orders).boxed()))
+                Ok((observer.checks.endpoint.clone(), observer.run_candidate(image, known, orders).boxed()))
             }
             (Launch::Adopted(state), _) => Ok(self.adopt_process(*state, orders, changed)),
             (what, _) => self.start_process(number, matches!(what, Launch::Newcomer), orders, changed),

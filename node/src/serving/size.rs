@@ -32,28 +32,28 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 const LONGEST_DELAY: Duration = Duration::from_secs(1);
 
 /// Call it just before a copy counts as ready, because the next start may be decided at once.
-pub(super) async fn note_when_ready(worker: &Endpoint) {
-    let Some(group) = worker.group() else { return };
+pub(super) async fn note_when_ready(endpoint: &Endpoint) {
+    let Some(group) = endpoint.group() else { return };
     if let Ok(Ok(size)) = timeout(LONGEST_DELAY, spawn_blocking(move || Size::of(group))).await {
-        let known = &mut worker.state().size;
+        let known = &mut endpoint.state().size;
         known.now = size.now;
         known.at_start = size.peak.max(known.at_start);
     }
 }
 
-pub(super) async fn follow(worker: &Endpoint, group: i32, machine: &Machine) -> Infallible {
-    let mut ready_at = worker.state().offer.is_some().then_some(worker.started.at);
+pub(super) async fn follow(endpoint: &Endpoint, group: i32, machine: &Machine) -> Infallible {
+    let mut ready_at = endpoint.state().offer.is_some().then_some(endpoint.started.at);
     let mut pids = Vec::new();
     let mut kills = machine.kills();
     loop {
-        let is_ready = worker.state().offer.is_some();
+        let is_ready = endpoint.state().offer.is_some();
         let (size, took) = spawn_blocking(move || measure(group)).await.unwrap_or_default();
 
-        worker.state().size.now = size.now;
+        endpoint.state().size.now = size.now;
         if is_ready {
             ready_at.get_or_insert_with(Instant::now);
         } else {
-            let known = &mut worker.state().size.at_start;
+            let known = &mut endpoint.state().size.at_start;
             *known = size.peak.max(*known);
         }
 
@@ -61,7 +61,7 @@ pub(super) async fn follow(worker: &Endpoint, group: i32, machine: &Machine) -> 
         if pids.iter().any(|pid| !size.pids.contains(pid)) {
             let before = std::mem::replace(&mut kills, machine.kills());
             if kills > before {
-                worker.state().abandoned_at = None;
+                endpoint.state().abandoned_at = None;
             }
         }
         pids = size.pids;

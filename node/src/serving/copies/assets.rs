@@ -42,7 +42,7 @@ impl Endpoint {
 impl Copies {
     /// For the list of a candidate: lets the ward's copies ask it for assets, until it is retired.
     pub(crate) fn lend_assets(&self) {
-        self.newest().iter().for_each(|worker| worker.state().lends_assets = true);
+        self.newest().iter().for_each(|endpoint| endpoint.state().lends_assets = true);
     }
 
     /// Says which nodes proxies are to ask for a missing asset, and for how long.
@@ -53,17 +53,18 @@ impl Copies {
 
     /// One copy of each release but that of the copy which has sent this reply.
     fn of_other_releases(&self, reply: &Response<Body>) -> Vec<Arc<Endpoint>> {
-        let all = Vec::from_iter(self.workers.lock().iter().filter_map(Weak::upgrade));
+        let all = Vec::from_iter(self.endpoints.lock().iter().filter_map(Weak::upgrade));
         let asked = all.iter().rfind(|it| HttpReply::of(reply).and_then(|it| it.copy) == Some(it.id()));
         let ready = self.ready.borrow().clone().unwrap_or_default();
         let lending = all.iter().filter(|it| it.state().lends_assets);
 
         let mut others = Vec::<Arc<Endpoint>>::new();
         // A roll stops the oldest copy first.
-        for worker in ready.iter().rev().chain(lending.rev()) {
-            if !worker.state().is_withheld && !others.iter().chain(asked).any(|it| it.has_release_of(worker))
+        for endpoint in ready.iter().rev().chain(lending.rev()) {
+            if !endpoint.state().is_withheld
+                && !others.iter().chain(asked).any(|it| it.has_release_of(endpoint))
             {
-                others.push(worker.clone());
+                others.push(endpoint.clone());
             }
         }
         others
@@ -76,8 +77,8 @@ impl Copies {
         call: &Parts,
         mut missing: Response<Body>,
     ) -> Response<Body> {
-        for worker in self.of_other_releases(&missing) {
-            if let Some(found) = worker.serve_asset(request, call).await {
+        for endpoint in self.of_other_releases(&missing) {
+            if let Some(found) = endpoint.serve_asset(request, call).await {
                 return found;
             }
         }

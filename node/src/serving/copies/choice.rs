@@ -71,18 +71,18 @@ impl Choosing<'_> {
     fn best(&self, call: &CallInProgress, tried: &[u64]) -> Option<&Arc<Endpoint>> {
         // Equally good ones take turns.
         let (last, first) = self.ready.split_at(self.turn.checked_rem(self.ready.len())?);
-        let untried = first.iter().chain(last).filter(|worker| !tried.contains(&worker.number));
+        let untried = first.iter().chain(last).filter(|endpoint| !tried.contains(&endpoint.number));
         match call.affinity {
-            None => untried.min_by_key(|worker| self.rank_by_load(&worker.state(), &call.method)),
+            None => untried.min_by_key(|endpoint| self.rank_by_load(&endpoint.state(), &call.method)),
             Some(Affinity::Cache(key)) => {
-                let all = self.ready.iter().map(|worker| worker.state().calls.len()).sum();
-                untried.min_by_key(|worker| {
-                    (self.rank_for_cache(&worker.state(), &call.method, all), worker.rank(key))
+                let all = self.ready.iter().map(|endpoint| endpoint.state().calls.len()).sum();
+                untried.min_by_key(|endpoint| {
+                    (self.rank_for_cache(&endpoint.state(), &call.method, all), endpoint.rank(key))
                 })
             }
             Some(Affinity::Session { key, home }) => {
                 let home = home.map(|home| home.copy);
-                untried.min_by_key(|worker| (self.rank_for_session(worker, home), worker.rank(key)))
+                untried.min_by_key(|endpoint| (self.rank_for_session(endpoint, home), endpoint.rank(key)))
             }
         }
     }
@@ -102,9 +102,9 @@ impl Choosing<'_> {
         (state.offers(path), state.is_withheld, self.condition(state), is_busy)
     }
 
-    fn rank_for_session(&self, worker: &Endpoint, home: Option<u32>) -> impl Ord + use<> {
-        let state = worker.state();
-        let is_home = home == Some(worker.id());
+    fn rank_for_session(&self, endpoint: &Endpoint, home: Option<u32>) -> impl Ord + use<> {
+        let state = endpoint.state();
+        let is_home = home == Some(endpoint.id());
         let has_inherited = home.is_some() && home == state.predecessor;
         let condition = state.condition_for_session(self.now, self.may_test(&state) && home.is_none());
         (state.is_withheld, condition, !is_home, !has_inherited)
@@ -168,8 +168,8 @@ impl State {
 
     /// If it is only suspected, its sessions decide about it.
     fn condition_for_session(&self, now: Now, may_test: bool) -> Condition {
-        let is_convicted = self.avoidance.is_some_and(|it| it.is_convicted);
-        if self.health.keeps_sessions(now.instant) && !is_convicted {
+        let is_outlier = self.avoidance.is_some_and(|it| it.is_outlier);
+        if self.health.keeps_sessions(now.instant) && !is_outlier {
             return Condition::Well;
         }
         match self.condition(now, None, may_test) {
@@ -219,18 +219,18 @@ impl Copies {
         let (own, others): (Vec<_>, Vec<_>) = ready.iter().partition(|it| it.state().works_on(request));
         let free = |copies: &[&Arc<Endpoint>]| copies.iter().map(|it| it.state().room(now)).sum::<usize>();
         // A call that tests a copy would otherwise have had that worker.
-        let is_test = own.iter().any(|worker| worker.state().is_tested_by(request));
+        let is_test = own.iter().any(|endpoint| endpoint.state().is_tested_by(request));
         if free(&others) > 0 && (is_test || free(&others) + free(&own) >= workers) {
             return true;
         }
-        !own.is_empty() && !others.is_empty() && own.iter().all(|worker| worker.is_stopped())
+        !own.is_empty() && !others.is_empty() && own.iter().all(|endpoint| endpoint.is_stopped())
     }
 
     /// A copy has answered a request in this time. Marks the attempts of it that have taken far longer at other copies.
     pub(super) fn mark_overtaken(&self, request: Uuid, took: Duration) {
         let now = self.now();
-        for worker in self.ready.borrow().iter().flatten() {
-            for call in worker.state().calls.values_mut() {
+        for endpoint in self.ready.borrow().iter().flatten() {
+            for call in endpoint.state().calls.values_mut() {
                 call.is_overtaken |= call.belongs_to(request) && call.sent + took * 2 < now;
             }
         }
@@ -241,17 +241,19 @@ impl Copies {
     /// A copy that is given up may be working on the call. To move it is then a repeat, which is not for the node if the `sender_repeats`.
     pub(in crate::serving) async fn until_stopped(
         &self,
-        worker: &Endpoint,
+        endpoint: &Endpoint,
         tried: &[u64],
         sender_repeats: bool,
     ) {
         let can_take_over = |other: &Arc<Endpoint>| {
-            other.number != worker.number && !tried.contains(&other.number) && other.state().health.is_ready()
+            other.number != endpoint.number
+                && !tried.contains(&other.number)
+                && other.state().health.is_ready()
         };
         loop {
-            worker.stopped.notified().await;
+            endpoint.stopped.notified().await;
             // If the call has silenced a second copy, it is just a long one.
-            let stays = (sender_repeats || !tried.is_empty()) && worker.state().health.is_given_up();
+            let stays = (sender_repeats || !tried.is_empty()) && endpoint.state().health.is_given_up();
             if !stays && self.ready.borrow().iter().flatten().any(can_take_over) {
                 return;
             }
@@ -275,16 +277,16 @@ impl Copies {
             now,
             turn: *turn,
             repeats: call.request.filter(|(_, attempt)| *attempt > 1).map(|(request, _)| request),
-            are_all_busy: !ready.iter().any(|worker| worker.state().has_free_worker(now)),
+            are_all_busy: !ready.iter().any(|endpoint| endpoint.state().has_free_worker(now)),
         };
         *turn = turn.wrapping_add(1);
-        let worker = choosing.best(&call, tried)?;
+        let endpoint = choosing.best(&call, tried)?;
 
-        let mut state = worker.state();
+        let mut state = endpoint.state();
         let is_session = call.affinity.and_then(Affinity::session).is_some();
         state.occupancy.has_sessions |= is_session;
         if state.occupancy.has_sessions && state.occupancy.declared.is_some() {
-            let line = if is_session { &worker.line } else { &self.line };
+            let line = if is_session { &endpoint.line } else { &self.line };
             let is_first = first_in.is_some_and(|it| Arc::ptr_eq(it, line)) || line.try_lock().is_ok();
             if state.occupancy.is_full() || !is_first {
                 return Some(Choice::WaitIn(line.clone()));
@@ -303,7 +305,7 @@ impl Copies {
         let delay = call.sent.saturating_sub(first_sent.unwrap_or(call.sent));
         Some(Choice::Leased(Lease::new(
             self.clone(),
-            worker.clone(),
+            endpoint.clone(),
             call,
             ready.len() > 1,
             left,

@@ -19,7 +19,7 @@ const MAX_ENDED: usize = 64;
 
 /// A call counts for a copy until this is dropped.
 pub(in crate::serving) struct Lease {
-    pub(in crate::serving) worker: Arc<Endpoint>,
+    pub(in crate::serving) endpoint: Arc<Endpoint>,
     key: u64,
     copies: Arc<Copies>,
     /// How the call ends if this is dropped now.
@@ -49,7 +49,7 @@ impl Lease {
     /// Another copy has been working on its request for this `delay`.
     pub(super) fn new(
         copies: Arc<Copies>,
-        worker: Arc<Endpoint>,
+        endpoint: Arc<Endpoint>,
         call: CallInProgress,
         has_siblings: bool,
         left: Option<Duration>,
@@ -59,7 +59,7 @@ impl Lease {
         let begun = copies.origin + call.sent;
         let deadline = left.map(|left| begun + left);
         let session = call.affinity.and_then(Affinity::session);
-        let mut state = worker.state();
+        let mut state = endpoint.state();
         let is_timed = !are_all_busy && state.occupancy.free_as_remembered(call.sent) > 0;
         let trial = has_siblings.then(|| Trial {
             method: call.method.clone(),
@@ -81,12 +81,12 @@ impl Lease {
         let key = state.total_calls;
         state.calls.insert(key, call);
         drop(state);
-        Self { worker, key, copies, departure: Departure::Abandoned, trial }
+        Self { endpoint, key, copies, departure: Departure::Abandoned, trial }
     }
 
     /// The reply has turned out to be one that may never end.
     pub(in crate::serving) fn becomes_subscription(&mut self) {
-        self.worker.state().calls.entry(self.key).and_modify(|call| call.streams = true);
+        self.endpoint.state().calls.entry(self.key).and_modify(|call| call.streams = true);
     }
 
     pub(in crate::serving) fn answered(&mut self) {
@@ -116,21 +116,21 @@ impl Lease {
         else {
             return;
         };
-        let (number, worked) = (self.worker.number, begun.elapsed());
+        let (number, worked) = (self.endpoint.number, begun.elapsed());
         let says_something = |it: &Outcome| !streams || matches!(it, Outcome::Answered | Outcome::Failed);
         let Some(outcome) = outcome(worked).filter(says_something) else { return };
         let took = answered.unwrap_or(worked);
         let is_late = matches!(outcome, Outcome::Late(_));
-        let outcome = self.worker.state().results.add(outcome, took);
+        let outcome = self.endpoint.state().results.add(outcome, took);
         if let (Outcome::Answered, Some((request, 2..))) = (outcome, request) {
             self.copies.mark_overtaken(request, took);
         }
         let may_count_against_it = outcome != Outcome::Answered || took >= MIN_FAIR_TIME;
-        if may_count_against_it && self.worker.outgoing.had_trouble(begun) {
+        if may_count_against_it && self.endpoint.outgoing.had_trouble(begun) {
             return;
         }
         let is_overtaken = answered.is_none()
-            && self.worker.state().calls.get(&self.key).is_some_and(|call| call.is_overtaken);
+            && self.endpoint.state().calls.get(&self.key).is_some_and(|call| call.is_overtaken);
         let now = self.copies.now();
         let mut siblings = self.copies.siblings.lock();
         if outcome == Outcome::Answered {
@@ -141,7 +141,7 @@ impl Lease {
         }
         let is_slow = is_timed && (is_overtaken || siblings.is_slow(&method, took));
         let is_bad = outcome == Outcome::Failed || is_slow;
-        if is_bad && !self.worker.state().bad_sessions.counts(session) {
+        if is_bad && !self.endpoint.state().bad_sessions.counts(session) {
             return;
         }
         if outcome != Outcome::Cancelled {
@@ -155,7 +155,7 @@ impl Lease {
             }
         }
         // The next call must not go to a suspect, so this does not wait for the pool.
-        let mut state = self.worker.state();
+        let mut state = self.endpoint.state();
         state.avoidance = Avoidance::of(siblings.standing(&number));
         // On a busy service, a few hiccups in a row make a healthy copy a suspect every few seconds. It has to clear itself sooner.
         if is_timed && !is_slow && outcome == Outcome::Answered && state.is_suspected_of_slowness() {
@@ -172,7 +172,7 @@ impl Drop for Lease {
             let has_begun = trial.answered.is_some();
             self.count(|worked| (!has_begun).then(|| Outcome::of_dropped(worked, left)));
         }
-        let mut state = self.worker.state();
+        let mut state = self.endpoint.state();
         let Some(call) = state.calls.remove(&self.key) else { return };
         state.occupancy.end(self.copies.now(), call.sent, self.departure);
         if state.occupancy.has_sessions {

@@ -65,7 +65,7 @@ impl Forwarding {
     pub(super) fn after_fault(
         &self,
         history: &mut History,
-        worker: &Endpoint,
+        endpoint: &Endpoint,
         fault: &Fault,
         can_be_sent: bool,
     ) -> ControlFlow<Option<Response<Body>>> {
@@ -83,16 +83,17 @@ impl Forwarding {
         }
         // The node could not ask any other copy either.
         if matches!(fault, Fault::NotAsked(_)) {
-            let refusal = || callers_fault(unbegun(refuse(no_answer(worker.number, fault).into())));
+            let refusal = || callers_fault(unbegun(refuse(no_answer(endpoint.number, fault).into())));
             return ControlFlow::Break((history.losses == 0).then(refusal));
         }
 
-        self.avoid_copy(history, worker, fault, has_begun);
-        history.last_error = Some(Box::new(no_answer(worker.number, fault)));
+        self.avoid_copy(history, endpoint, fault, has_begun);
+        history.last_error = Some(Box::new(no_answer(endpoint.number, fault)));
         history.losses += u32::from(has_begun);
 
         if can_be_sent
-            && (!has_begun || self.may_repeat && !history.may_still_run && self.takes_repeat(history, worker))
+            && (!has_begun
+                || self.may_repeat && !history.may_still_run && self.takes_repeat(history, endpoint))
         {
             ControlFlow::Continue(())
         } else {
@@ -101,7 +102,7 @@ impl Forwarding {
     }
 
     /// Keeps this call from a copy, and others for a moment.
-    fn avoid_copy(&self, history: &mut History, worker: &Endpoint, fault: &Fault, has_begun: bool) {
+    fn avoid_copy(&self, history: &mut History, endpoint: &Endpoint, fault: &Fault, has_begun: bool) {
         if *fault == Fault::Refused && history.refusals < MAX_REFUSALS {
             history.refusals += 1;
             return;
@@ -111,23 +112,23 @@ impl Forwarding {
             history.suspect = history.suspect.take().or_else(|| self.progress.cut_off());
             lost.clone_from(&history.suspect);
         }
-        worker.failed(fault, lost);
+        endpoint.failed(fault, lost);
 
         // A session tries its own copy again. It moves only if that has died.
         if !(self.is_session() && has_begun) {
-            history.tried.push(worker.number);
+            history.tried.push(endpoint.number);
         }
     }
 
     /// A copy has lost a call that may be repeated. Returns whether this node does that.
-    fn takes_repeat(&self, history: &mut History, worker: &Endpoint) -> bool {
+    fn takes_repeat(&self, history: &mut History, endpoint: &Endpoint) -> bool {
         let now = self.copies.now();
         // A call that two copies have lost may be what kills them.
         if let Some(repeat) = history.repeat {
             self.retries.lost_again(now, self.path(), repeat);
             return false;
         }
-        history.repeat = self.retries.lost(now, self.path(), worker.number);
+        history.repeat = self.retries.lost(now, self.path(), endpoint.number);
         if history.repeat.is_none() || self.sender_repeats() {
             return false;
         }
@@ -166,10 +167,10 @@ impl Forwarding {
     }
 
     /// The error of a reply that has broken off at this copy.
-    pub(super) fn broken_off(&self, worker: &Endpoint, fault: &Fault) -> Status {
+    pub(super) fn broken_off(&self, endpoint: &Endpoint, fault: &Fault) -> Status {
         self.other_cause(fault).unwrap_or_else(|| {
-            worker.failed(fault, None);
-            self.interrupted(no_answer(worker.number, fault)).into()
+            endpoint.failed(fault, None);
+            self.interrupted(no_answer(endpoint.number, fault)).into()
         })
     }
 

@@ -195,7 +195,7 @@ impl Containers {
         let mut has_news = pool.members.len() != copies_before;
         for member in &pool.members {
             has_news |=
-                member.worker.container().is_some_and(|known| member.observe(same_run(&service, known)));
+                member.endpoint.container().is_some_and(|known| member.observe(same_run(&service, known)));
         }
 
         let takes_calls = pool.takes_calls();
@@ -315,7 +315,7 @@ impl Kind for Containers {
 
 impl Member {
     fn has_container(&self, id: &str) -> bool {
-        self.worker.container().is_some_and(|it| it.id == id)
+        self.endpoint.container().is_some_and(|it| it.id == id)
     }
 
     /// Notes what the engine says. `now` is `None` if this run has ended. Returns whether that changes who gets calls.
@@ -329,21 +329,21 @@ impl Member {
             Some((_, Health::Failing(_) | Health::Starting)) => Event::EngineSaid(health::Engine::Doubted),
             Some((_, Health::Fine)) => Event::EngineSaid(health::Engine::Fine),
         };
-        let health = &mut self.worker.state().health;
+        let health = &mut self.endpoint.state().health;
         let took_calls = health.takes_calls();
         health.apply(event, Instant::now());
         health.takes_calls() != took_calls
     }
 
     pub(super) fn is_well(&self) -> bool {
-        let state = self.worker.state();
+        let state = self.endpoint.state();
         self.stage == Stage::Ready && !state.health.is_doubted() && state.health.is_ready()
     }
 }
 
 impl Pool {
     fn takes_calls(&self) -> bool {
-        self.ready().any(|it| it.worker.state().health.takes_calls())
+        self.ready().any(|it| it.endpoint.state().health.takes_calls())
     }
 
     /// Makes a copy for a run of a container that has none. A run that has crashed already gets one for its error.
@@ -371,7 +371,7 @@ impl Pool {
 
     fn copy_of(&self, container: &Container) -> Option<&Member> {
         let is_this_run =
-            |it: &&Member| it.worker.container().is_some_and(|it| it.started_at == container.started_at);
+            |it: &&Member| it.endpoint.container().is_some_and(|it| it.started_at == container.started_at);
         self.members
             .iter()
             .filter(is_this_run)
@@ -387,7 +387,7 @@ impl Pool {
                 record.well_at.is_some() && container.address.is_some() && !self.ready().any(Member::is_well);
             let is_new = container.role != Role::Member;
             let gate = if is_needed { None } else { gate(container, self.run.program.protocol, is_new) };
-            copy.worker.note(Event::Gated(gate));
+            copy.endpoint.note(Event::Gated(gate));
         }
         let is_ready = container.state == State::Running && copy.is_some_and(Member::is_well);
         if is_ready && container.health == Health::Fine {
@@ -397,7 +397,7 @@ impl Pool {
             && copy.and_then(|it| it.ready.as_ref()).is_some_and(|(since, _)| since.elapsed() > WELL_FOR);
         let has_recycled_itself = container.state == State::Crashed
             && container.is_exit_clean
-            && copy.is_some_and(|it| it.worker.state().has_answered);
+            && copy.is_some_and(|it| it.endpoint.state().has_answered);
         if is_stable || has_recycled_itself {
             record.backoff = Backoff::default();
         }
@@ -411,7 +411,7 @@ impl Pool {
             .map(|_| record.left_behind_at.unwrap_or_else(Instant::now));
         record.is_asked &= container.state.is_alive();
         if service.waits_for.is_some()
-            || copy.is_some_and(|it| it.worker.outgoing.is_held_up(TIME_TO_RECOVER))
+            || copy.is_some_and(|it| it.endpoint.outgoing.is_held_up(TIME_TO_RECOVER))
         {
             record.excused_at = Some(Instant::now());
         }

@@ -23,7 +23,8 @@ const STABLE_AFTER: Duration = Duration::from_secs(1);
 impl Pool {
     /// Whether a process has ended well after good work, as workers do to be started again. That is no crash.
     fn has_recycled_itself(&self, number: u64, ended: &Ended) -> bool {
-        let has_worked = self.ready().any(|it| it.worker.number == number && it.worker.state().has_answered);
+        let has_worked =
+            self.ready().any(|it| it.endpoint.number == number && it.endpoint.state().has_answered);
         let is_started_again = self.is_up() && self.run.spec.restart == Restart::Permanent;
         ended.kind == ExitKind::Done && has_worked && is_started_again
     }
@@ -40,28 +41,28 @@ impl Pool {
             self.ended_in_trial(number, &ended);
         }
         self.leftovers.extend(ended.leftover.take());
-        let Some(index) = self.members.iter().position(|member| member.worker.number == number) else {
+        let Some(index) = self.members.iter().position(|member| member.endpoint.number == number) else {
             return;
         };
         let member = self.members.remove(index);
         self.publish_ready();
         if let Some(error) = ended.unclean_stop.take() {
-            self.report_unclean_stop(&member.worker, error);
+            self.report_unclean_stop(&member.endpoint, error);
         }
         let mut exit = v1::CopyExit { copy: number, ..Default::default() };
         if has_recycled_itself {
-            let calls = member.worker.state().total_calls;
+            let calls = member.endpoint.state().total_calls;
             exit.text =
-                format!("{} was recycled: it exited without an error after call {calls}", member.worker);
+                format!("{} was recycled: it exited without an error after call {calls}", member.endpoint);
             return self.report(Some(exit));
         }
         if (member.stage == Stage::Leaving || ended.kind == ExitKind::Stopped) && ended.error.is_none() {
             let recycled =
-                |why| v1::CopyExit { text: format!("{} was recycled: {why}", member.worker), ..exit };
+                |why| v1::CopyExit { text: format!("{} was recycled: {why}", member.endpoint), ..exit };
             return self.report(member.worn_out.map(recycled));
         }
-        if member.worker.state().has_just_failed() && !is_our_shortage {
-            exit.requests = std::mem::take(&mut member.worker.state().lost);
+        if member.endpoint.state().has_just_failed() && !is_our_shortage {
+            exit.requests = std::mem::take(&mut member.endpoint.state().lost);
         }
         match &mut self.end {
             // This is why the incarnation ends.
@@ -73,7 +74,7 @@ impl Pool {
             // It has had earlier settings, or is no longer wanted. So its failure says nothing about the copies that start now.
             _ if member.stage == Stage::Leaving && member.ready.is_none() => {}
             _ => self.copy_failed(
-                &member.worker.to_string(),
+                &member.endpoint.to_string(),
                 exit,
                 member.ready.map(|(since, _)| since),
                 ended,
@@ -82,7 +83,7 @@ impl Pool {
     }
 
     /// A copy has outlasted its grace, or has failed in it. If the incarnation ends with it, that end says so.
-    fn report_unclean_stop(&mut self, worker: &Endpoint, error: wardkeep_proto::Error) {
+    fn report_unclean_stop(&mut self, endpoint: &Endpoint, error: wardkeep_proto::Error) {
         if let Some(end) = &mut self.end {
             end.unclean_stop = Some(error);
             return;
@@ -91,8 +92,8 @@ impl Pool {
         let error = error.at(&of.home.node, &of.ward, of.number);
         of.home.error_buffer.write(&error);
         self.report_event(v1::CopyExit {
-            copy: worker.number,
-            text: format!("{worker}: {}", error.what()),
+            copy: endpoint.number,
+            text: format!("{endpoint}: {}", error.what()),
             error: Some(error.into_proto()),
             is_unclean_stop: true,
             ..Default::default()

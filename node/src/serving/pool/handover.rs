@@ -38,21 +38,21 @@ impl Pool {
 
     /// `None` for a container, and for a process that has just ended.
     fn state_of(&self, member: &Member, time_as_spare: Option<Duration>) -> Option<CopyState> {
-        let worker = &member.worker;
-        let process = self.run.incarnation.home.guard.state_of(worker.group()?)?;
-        let state = worker.state();
+        let endpoint = &member.endpoint;
+        let process = self.run.incarnation.home.guard.state_of(endpoint.group()?)?;
+        let state = endpoint.state();
         Some(CopyState {
-            number: worker.number,
+            number: endpoint.number,
             process,
-            address: worker.upstream.address.to_string(),
+            address: endpoint.upstream.address.to_string(),
             offer: state.offer.as_ref().map(|offer| offer.hand_over()),
             incarnation: member.incarnation,
-            release: worker.started.release.encode_to_vec(),
-            marks: worker.started.marks.clone(),
-            is_current: Arc::ptr_eq(&worker.started.generation, &self.run.release),
+            release: endpoint.started.release.encode_to_vec(),
+            marks: endpoint.started.marks.clone(),
+            is_current: Arc::ptr_eq(&endpoint.started.generation, &self.run.release),
             is_leaving: member.stage == Stage::Leaving,
             spare_ms: time_as_spare.map(millis),
-            age_ms: millis(worker.started.at.elapsed()),
+            age_ms: millis(endpoint.started.at.elapsed()),
             calls: state.total_calls,
             has_answered: state.has_answered,
             sessions_of: state.predecessor,
@@ -72,7 +72,7 @@ impl Pool {
         self.look_at_copies();
         for member in &mut self.members {
             if let Some((since, _)) = &mut member.ready {
-                *since = member.worker.started.at;
+                *since = member.endpoint.started.at;
             }
         }
 

@@ -83,11 +83,11 @@ impl Pool {
             return false;
         }
 
-        let state = member.worker.state();
+        let state = member.endpoint.state();
         let mut earlier = state.calls.values().filter(|call| call.sent <= due_since && !call.streams);
         let has_writes = earlier.any(|call| call.is_job || call.request.is_none());
         if has_writes && now - due_since > Duration::from_secs(1) {
-            self.waits_for = Some(format!("{} serves on until it has finished a long call", member.worker));
+            self.waits_for = Some(format!("{} serves on until it has finished a long call", member.endpoint));
         }
         has_writes
     }

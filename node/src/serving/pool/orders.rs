@@ -68,12 +68,12 @@ impl Pool {
                 (self.phase, self.end) =
                     (Phase::HandingOver(Instant::now()), Some(Ended::new(ExitKind::Stopped)));
                 for index in 0..self.members.len() {
-                    let (heart, worker) = (&self.run.incarnation.heart, &self.members[index].worker);
+                    let (heart, endpoint) = (&self.run.incarnation.heart, &self.members[index].endpoint);
                     if stuck.is_some_and(|slice| {
-                        worker.state().calls.values().any(|call| call.progress.work.is_in(heart, slice))
+                        endpoint.state().calls.values().any(|call| call.progress.work.is_in(heart, slice))
                             || heart
                                 .stall_timeout()
-                                .is_some_and(|limit| worker.outgoing.losers.have_used_up(limit))
+                                .is_some_and(|limit| endpoint.outgoing.losers.have_used_up(limit))
                     }) {
                         self.retire(index, grace, grace, true);
                     }

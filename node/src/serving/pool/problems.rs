@@ -56,14 +56,14 @@ pub(super) struct Wording {
 }
 
 pub(super) fn describe(facts: &Facts<'_>) -> Wording {
-    let is_well = |worker: &&&Endpoint| {
+    let is_well = |endpoint: &&&Endpoint| {
         let is_out = |it: &Failure| it.fault != Fault::Silent && it.since.elapsed() > SHOWN_AFTER;
-        let health = &worker.state().health;
+        let health = &endpoint.state().health;
         !health.failed_checks().is_some_and(is_out) && !health.is_doubted()
     };
     let (ready, wanted) = (facts.ready.iter().filter(is_well).count(), facts.wanted);
     // What a container does while somebody stops it is no problem.
-    let stays = |worker: &&&Endpoint| !worker.state().health.is_stopping();
+    let stays = |endpoint: &&&Endpoint| !endpoint.state().health.is_stopping();
     let failed = facts.failed_start.map(|why| (why.to_owned(), true));
     let at_start = failed
         .or_else(|| facts.starting.iter().filter(stays).find_map(|it| wrong_at_start(it, facts.slow_start)));
@@ -96,13 +96,13 @@ pub(super) fn describe(facts: &Facts<'_>) -> Wording {
 }
 
 /// What has kept a new copy from being ready for some time, and what to do about it.
-fn waits_at_start(worker: &Endpoint) -> Option<String> {
-    let fault = worker.state().health.failed_checks()?.fault.clone();
-    if worker.started.at.elapsed() < NOTICE_AFTER {
+fn waits_at_start(endpoint: &Endpoint) -> Option<String> {
+    let fault = endpoint.state().health.failed_checks()?.fault.clone();
+    if endpoint.started.at.elapsed() < NOTICE_AFTER {
         return None;
     }
     let remedy = match fault {
-        Fault::NotListening(_) if worker.container().is_some() => {
+        Fault::NotListening(_) if endpoint.container().is_some() => {
             "; unless it is still starting, check its label, and let it listen on 0.0.0.0"
         }
         Fault::NotListening(_) => {
@@ -111,7 +111,7 @@ fn waits_at_start(worker: &Endpoint) -> Option<String> {
         Fault::Silent => "; unless it is still loading, its output may say what it waits for",
         _ => "",
     };
-    Some(format!("{worker} is not ready yet: it {fault}{remedy}"))
+    Some(format!("{endpoint} is not ready yet: it {fault}{remedy}"))
 }
 
 /// Why a copy has ended without being stopped.
@@ -120,22 +120,22 @@ pub(super) fn why_ended(error: Option<&Error>) -> &str {
 }
 
 /// What is wrong with a copy that starts, and whether it is hopeless to wait for it.
-pub(super) fn wrong_at_start(worker: &Endpoint, slow: Duration) -> Option<(String, bool)> {
-    let Failure { fault, since } = worker.state().health.failed_checks()?.clone();
+pub(super) fn wrong_at_start(endpoint: &Endpoint, slow: Duration) -> Option<(String, bool)> {
+    let Failure { fault, since } = endpoint.state().health.failed_checks()?.clone();
     let (shown_after, hopeless_after) = match fault {
         Fault::NotListening(_) | Fault::Silent | Fault::NotReady(_) | Fault::Closed => (slow, slow),
         Fault::WrongPort { .. } | Fault::ClosedPort(_) => (SHOWN_AFTER, slow / 3),
         Fault::RefusesProbe(_) => (NOTICE_AFTER, slow / 3),
         _ => (SHOWN_AFTER, SHOWN_AFTER),
     };
-    (since.elapsed() > shown_after).then(|| (format!("{worker} {fault}"), since.elapsed() > hopeless_after))
+    (since.elapsed() > shown_after).then(|| (format!("{endpoint} {fault}"), since.elapsed() > hopeless_after))
 }
 
 /// What is wrong with a copy that has been ready.
-fn wrong_in_service(worker: &Endpoint) -> Option<String> {
-    let state = worker.state();
+fn wrong_in_service(endpoint: &Endpoint) -> Option<String> {
+    let state = endpoint.state();
     if state.health.is_frozen() {
-        return Some(format!("{worker} is frozen: it neither answers nor uses the processor"));
+        return Some(format!("{endpoint} is frozen: it neither answers nor uses the processor"));
     }
     let Failure { fault, since } = state.health.failed_checks()?;
     let is_excused = match fault {
@@ -144,16 +144,17 @@ fn wrong_in_service(worker: &Endpoint) -> Option<String> {
         Fault::NotListening(_) => state.may_be_finishing(),
         _ => false,
     };
-    (since.elapsed() > SHOWN_AFTER && !is_excused).then(|| format!("{worker} {fault}"))
+    (since.elapsed() > SHOWN_AFTER && !is_excused).then(|| format!("{endpoint} {fault}"))
 }
 
 /// What has lately gone wrong in a call to a copy. That may be over, so it must not hide what is wrong with another.
-fn recent_fault(worker: &Endpoint) -> Option<String> {
-    let state = worker.state();
+fn recent_fault(endpoint: &Endpoint) -> Option<String> {
+    let state = endpoint.state();
     // Calls may find out before we do that somebody stops a container.
-    let shown = if worker.container().is_some() { SHOWN_AFTER..SHOWN_FOR } else { Duration::ZERO..SHOWN_FOR };
+    let shown =
+        if endpoint.container().is_some() { SHOWN_AFTER..SHOWN_FOR } else { Duration::ZERO..SHOWN_FOR };
     // A process that is about to exit stops listening first, and a silent one may be busy. If it stays so, its checks say that.
     let Failure { fault, since } = state.health.last_failed_call()?;
     let is_telling = !matches!(fault, Fault::NotListening(_) | Fault::Silent);
-    (is_telling && shown.contains(&since.elapsed())).then(|| format!("{worker} {fault}"))
+    (is_telling && shown.contains(&since.elapsed())).then(|| format!("{endpoint} {fault}"))
 }

@@ -123,7 +123,7 @@ impl Pool {
 
     /// Makes room for the replacement of each copy that looks frozen, but may still finish its calls.
     fn retire_silent_copies(&mut self) {
-        let is_silent = |it: &Member| it.stage == Stage::Ready && it.worker.state().health.is_given_up();
+        let is_silent = |it: &Member| it.stage == Stage::Ready && it.endpoint.state().health.is_given_up();
         while let Some(index) = self.members.iter().position(is_silent) {
             let leaving = self.members.iter().filter(|it| it.stage == Stage::Leaving).count();
             if leaving >= self.run.serve.copies.max(MAX_SILENT_COPIES) {
@@ -131,18 +131,18 @@ impl Pool {
             }
             self.retire(index, self.run.spec.grace, self.run.time_for_last_calls(), false);
 
-            let worker = &self.members[index].worker;
+            let endpoint = &self.members[index].endpoint;
             let text = format!(
-                "{worker} neither answers nor uses the processor; it is replaced, and may finish its calls"
+                "{endpoint} neither answers nor uses the processor; it is replaced, and may finish its calls"
             );
-            self.report(Some(v1::CopyExit { copy: worker.number, text, ..Default::default() }));
+            self.report(Some(v1::CopyExit { copy: endpoint.number, text, ..Default::default() }));
         }
     }
 
     fn start_copy(&mut self) {
         // A link may move between the starts of the first two copies.
         let starting = self.members.iter().find(|it| it.stage == Stage::Starting && it.is_of(&self.run));
-        if let Some(release) = starting.map(|it| &it.worker.started.release).filter(|it| it.has_moved()) {
+        if let Some(release) = starting.map(|it| &it.endpoint.started.release).filter(|it| it.has_moved()) {
             self.run.last_ready.store(Some(release.clone()));
         }
 

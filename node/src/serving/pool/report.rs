@@ -12,8 +12,9 @@ use crate::{serving::plan::Stage, ward::WardEvent};
 impl Pool {
     /// Tells the table of wards about the copies, if there is news.
     pub(super) fn report(&mut self, exit: Option<v1::CopyExit>) {
-        let of =
-            |stage| Vec::from_iter(self.members.iter().filter(|it| it.stage == stage).map(|it| &*it.worker));
+        let of = |stage| {
+            Vec::from_iter(self.members.iter().filter(|it| it.stage == stage).map(|it| &*it.endpoint))
+        };
         let facts = Facts {
             wanted: self.outlook.wanted,
             starting: of(Stage::Starting),
@@ -43,7 +44,7 @@ impl Pool {
             releases: None,
             keep_failing: self.copies_keep_failing(),
             containers: self.outlook.report.clone(),
-            processes: facts.ready.iter().map(|worker| worker.process("")).collect(),
+            processes: facts.ready.iter().map(|endpoint| endpoint.process("")).collect(),
             other_processes: self.other_processes(),
             no_room: self.no_room_for_second_copy().unwrap_or_default(),
             replaced: self.reported.replaced + u64::from(exit.is_some()),
@@ -83,10 +84,10 @@ impl Pool {
     pub(super) fn report_kept_copies(&mut self) {
         let mut news = Vec::new();
         for member in self.members.iter_mut().filter(|it| !it.is_reported_as_kept) {
-            let Some(why) = member.worker.state().would_be_replaced.clone() else { continue };
+            let Some(why) = member.endpoint.state().would_be_replaced.clone() else { continue };
             member.is_reported_as_kept = true;
-            let text = format!("{} would have been replaced without --observe: it {why}", member.worker);
-            news.push(v1::CopyExit { copy: member.worker.number, text, ..Default::default() });
+            let text = format!("{} would have been replaced without --observe: it {why}", member.endpoint);
+            news.push(v1::CopyExit { copy: member.endpoint.number, text, ..Default::default() });
         }
 
         for event in news {
@@ -97,18 +98,18 @@ impl Pool {
 
     /// Why other machines can reach a copy.
     fn open_port(&self) -> Option<String> {
-        self.ready().find_map(|member| member.worker.state().open_port.clone())
+        self.ready().find_map(|member| member.endpoint.state().open_port.clone())
     }
 
     /// See [`v1::Copies::other_processes`].
     fn other_processes(&self) -> Vec<v1::CopyProcess> {
         let of_member = |member: &Member| match member.stage {
             Stage::Ready => None,
-            Stage::Starting => Some(member.worker.process("starting")),
-            Stage::Leaving => Some(member.worker.process("finishing its work")),
+            Stage::Starting => Some(member.endpoint.process("starting")),
+            Stage::Leaving => Some(member.endpoint.process("finishing its work")),
         };
-        let on_trial = self.trial_members().map(|it| it.worker.process("part of a trial"));
-        let spares = self.spares.iter().map(|it| it.member.worker.process("serving old assets"));
+        let on_trial = self.trial_members().map(|it| it.endpoint.process("part of a trial"));
+        let spares = self.spares.iter().map(|it| it.member.endpoint.process("serving old assets"));
         self.members.iter().filter_map(of_member).chain(on_trial).chain(spares).collect()
     }
 }

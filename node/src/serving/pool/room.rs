@@ -126,18 +126,18 @@ impl Pool {
 
     fn is_only_due_for_recycling(&self, index: usize) -> bool {
         let member = &self.members[index];
-        member.is_of(&self.run) && !member.is_convicted && !self.is_over_its_limit(member)
+        member.is_of(&self.run) && !member.is_outlier && !self.is_over_its_limit(member)
     }
 
     fn is_over_its_limit(&self, member: &Member) -> bool {
-        member.worn_out.is_some() && member.worker.state().usage.footprint > self.run.memory_limit()
+        member.worn_out.is_some() && member.endpoint.state().usage.footprint > self.run.memory_limit()
     }
 
     pub(super) fn wait_for_leaving_copies(&mut self) {
         let Some(leaving) = self.members.iter().find(|it| it.stage == Stage::Leaving) else { return };
         self.waits_for = Some(format!(
             "there is no memory for another copy until {} has finished its calls",
-            leaving.worker
+            leaving.endpoint
         ));
 
         // New calls are waiting, as with `stop_first`.
@@ -153,10 +153,10 @@ impl Pool {
 
     fn note_stop_first(&mut self, index: usize, shortage: &Shortage) {
         let what = format!("is stopped before the next one starts, for lack of memory: {shortage}");
-        let worker = &self.members[index].worker;
+        let endpoint = &self.members[index].endpoint;
         self.report_event(v1::CopyExit {
-            copy: worker.number,
-            text: format!("{worker} {what}"),
+            copy: endpoint.number,
+            text: format!("{endpoint} {what}"),
             ..Default::default()
         });
         self.room.stops_first.get_or_insert(format!("each copy {what}"));
@@ -186,12 +186,12 @@ impl Pool {
     pub(super) fn look_at_sizes(&mut self) {
         // What a copy has leaked says nothing about its replacement.
         let size = |member: &Member| {
-            let size = member.worker.state().size;
+            let size = member.endpoint.state().size;
             if self.is_over_its_limit(member) { size.at_start } else { size.now }
         };
         let smallest = self.ready().filter(|it| it.newcomer.is_none()).map(size).filter(|it| *it > 0).min();
         if let Some(newest) = self.members.iter().rfind(|it| it.stage == Stage::Ready) {
-            let at_start = newest.worker.state().size.at_start;
+            let at_start = newest.endpoint.state().size.at_start;
             let of_new_release = if newest.newcomer.is_some() { size(newest) } else { 0 };
             let least = size(newest).min(if at_start > 0 { at_start } else { u64::MAX });
             self.room.expected = smallest.unwrap_or_default().max(at_start).max(of_new_release);
@@ -202,7 +202,7 @@ impl Pool {
             let Some(newcomer) = &member.newcomer else { continue };
             let has_settled = member.ready.as_ref().is_some_and(|(since, _)| since.elapsed() > NEW_FOR);
             let will_grow = !has_settled && member.stage != Stage::Leaving;
-            let to_come = self.room.expected.saturating_sub(member.worker.state().size.now);
+            let to_come = self.room.expected.saturating_sub(member.endpoint.state().size.now);
             newcomer.reservation.set(if will_grow { to_come } else { 0 });
         }
 
@@ -218,7 +218,7 @@ impl Pool {
         for member in self.members.iter_mut().filter(|it| it.stage == Stage::Ready && it.newcomer.is_some()) {
             if !is_crowded && member.ready.as_ref().is_some_and(|(since, _)| since.elapsed() > NEW_FOR) {
                 member.newcomer = None;
-                if let Some(group) = member.worker.group() {
+                if let Some(group) = member.endpoint.group() {
                     oom_score::make_usual(group, &self.run.incarnation.home.machine);
                 }
                 if self.room.stops_first.is_none() {
@@ -231,7 +231,7 @@ impl Pool {
     /// Takes back new copies if the kernel has killed a process since their start. A server may replace its workers for ever.
     pub(super) fn look_for_kills(&mut self) {
         let watched = self.members.iter().filter(|it| it.stage != Stage::Leaving).chain(self.trial_members());
-        let newcomers = Vec::from_iter(watched.filter_map(|it| Some((&it.worker, it.newcomer.as_ref()?))));
+        let newcomers = Vec::from_iter(watched.filter_map(|it| Some((&it.endpoint, it.newcomer.as_ref()?))));
         let Some((newest, _)) = newcomers.last() else { return };
         let kills = self.machine().kills();
         if newcomers.iter().all(|(_, it)| it.kills == kills) {

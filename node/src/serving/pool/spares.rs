@@ -33,7 +33,7 @@ impl Pool {
     }
 
     pub(super) fn keep_spare(&mut self, member: Member, list: Option<Arc<Copies>>, stays_for: Duration) {
-        member.worker.state().lends_assets = true;
+        member.endpoint.state().lends_assets = true;
         self.spares.push(Spare { member, list, stays_for, rolled_at: None });
         self.publish_ready();
         if self.spares.len() > MAX_SPARES {
@@ -67,7 +67,7 @@ impl Pool {
 
     /// Makes a spare that has ended a copy that was leaving.
     pub(super) fn spare_ended(&mut self, number: u64) {
-        if let Some(index) = self.spares.iter().position(|it| it.member.worker.number == number) {
+        if let Some(index) = self.spares.iter().position(|it| it.member.endpoint.number == number) {
             self.retire_spare(index);
         }
     }

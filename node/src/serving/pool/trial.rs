@@ -89,7 +89,7 @@ pub(super) struct WaitingTrial {
 impl Trial {
     pub(super) fn starting_candidate(&self) -> Option<&Endpoint> {
         let (member, _) = self.candidate.as_ref()?;
-        member.ready.is_none().then_some(&*member.worker)
+        member.ready.is_none().then_some(&*member.endpoint)
     }
 }
 
@@ -144,7 +144,7 @@ impl Pool {
             Ok(member) => {
                 let control = self.start_control(&member, &mut notes);
                 for member in control.iter().map(|(member, _)| member).chain([&member]) {
-                    member.worker.outgoing.set_shadowed(true);
+                    member.endpoint.outgoing.set_shadowed(true);
                 }
                 self.trial = Some(Trial {
                     run,
@@ -168,13 +168,13 @@ impl Pool {
         candidate: &Member,
         notes: &mut Vec<String>,
     ) -> Option<(Member, Arc<Copies>)> {
-        let running = self.ready().next().map(|it| &it.worker.started.release);
+        let running = self.ready().next().map(|it| &it.endpoint.started.release);
         let (old, what) = match running.zip(running.and_then(|it| it.image())) {
             Some((running, image)) => (running, Launch::Candidate(image.to_owned())),
             None => (self.run.release.get()?, Launch::Newcomer),
         };
         let is_needed = self.outlook.wanted <= 1 || self.run.program.is_http();
-        if !is_needed || old.has_place_of(&candidate.worker.started.release) || !old.is_intact() {
+        if !is_needed || old.has_place_of(&candidate.endpoint.started.release) || !old.is_intact() {
             return None;
         }
         if let Some(shortage) = self.shortage(Duration::ZERO) {
@@ -202,7 +202,7 @@ impl Pool {
 
     pub(super) fn begin_canary(&mut self) {
         if let Some((member, _)) = self.trial.as_ref().and_then(|trial| trial.candidate.as_ref()) {
-            member.worker.outgoing.set_shadowed(false);
+            member.endpoint.outgoing.set_shadowed(false);
         }
         // An old container has to give up its name in the roll, so the control keeps the old assets instead.
         if self.outlook.keeps_candidate || self.time_for_old_assets().is_none() {
@@ -214,8 +214,8 @@ impl Pool {
     pub(super) fn time_as_spare(&self, index: usize) -> Option<Duration> {
         let is_in_roll =
             self.trial.as_ref().is_some_and(|it| it.has_passed) && self.room.stops_first.is_none();
-        let old = self.ready().filter(|it| !it.is_of(&self.run)).map(|it| it.worker.number);
-        if is_in_roll && old.eq([self.members[index].worker.number]) {
+        let old = self.ready().filter(|it| !it.is_of(&self.run)).map(|it| it.endpoint.number);
+        if is_in_roll && old.eq([self.members[index].endpoint.number]) {
             self.time_for_old_assets()
         } else {
             None
@@ -250,7 +250,7 @@ impl Pool {
             self.keep_spare(member, Some(list), self.time_for_old_assets().unwrap_or_default());
         }
         if let Some((member, list)) = candidate {
-            member.worker.outgoing.set_shadowed(false);
+            member.endpoint.outgoing.set_shadowed(false);
             if self.outlook.keeps_candidate {
                 self.members.push(Member { ready: None, ..member });
             } else {
@@ -290,14 +290,14 @@ impl Pool {
     /// Fails the trial if this process was of its release.
     pub(super) fn ended_in_trial(&mut self, number: u64, ended: &Ended) {
         let Some(trial) = &mut self.trial else { return };
-        if let Some((_, copies)) = trial.control.take_if(|(member, _)| member.worker.number == number) {
+        if let Some((_, copies)) = trial.control.take_if(|(member, _)| member.endpoint.number == number) {
             return copies.set(None);
         }
-        let candidate = trial.candidate.take_if(|(member, _)| member.worker.number == number);
+        let candidate = trial.candidate.take_if(|(member, _)| member.endpoint.number == number);
         candidate.iter().for_each(|(_, copies)| copies.set(None));
         let is_new = |it: &Member| it.stage != Stage::Leaving && it.is_of(&trial.run);
         // A copy that could not be started is no member.
-        let member = self.members.iter().find(|member| member.worker.number == number);
+        let member = self.members.iter().find(|member| member.endpoint.number == number);
         let was_stopped = ended.kind == ExitKind::Stopped && ended.error.is_none();
         if candidate.is_some() || trial.candidate.is_none() && member.is_none_or(is_new) && !was_stopped {
             if candidate.is_none() && self.run.is_exclusive() {
@@ -316,8 +316,8 @@ impl Pool {
         let slow = run.spec.start_timeout.unwrap_or(SLOW_START);
         let members = || self.members.iter().filter(|it| it.stage != Stage::Leaving);
         let hopeless = |it: &Member| {
-            let is_starting = it.worker.state().offer.is_none();
-            wrong_at_start(&it.worker, slow).filter(|(_, is_hopeless)| is_starting && *is_hopeless)
+            let is_starting = it.endpoint.state().offer.is_none();
+            wrong_at_start(&it.endpoint, slow).filter(|(_, is_hopeless)| is_starting && *is_hopeless)
         };
         let of_candidate = candidate.as_ref().and_then(|(member, _)| hopeless(member));
         if let Some((why, _)) =
@@ -329,14 +329,14 @@ impl Pool {
         let is_announced = !matches!(*progress.borrow(), Progress::Begun);
         match candidate {
             Some((member, copies)) if !is_announced => {
-                let Some(offer) = member.worker.state().offer.clone() else { return };
+                let Some(offer) = member.endpoint.state().offer.clone() else { return };
                 let (ready_at, _) = *member.ready.get_or_insert_with(|| (Instant::now(), offer.clone()));
-                let ready_control = control.as_ref().filter(|(it, _)| it.worker.state().offer.is_some());
+                let ready_control = control.as_ref().filter(|(it, _)| it.endpoint.state().offer.is_some());
                 if control.is_some() && ready_control.is_none() && ready_at.elapsed() < CONTROL_TIMEOUT {
                     return;
                 }
                 let open = |member: &Member, copies: &Arc<Copies>| -> BoxedService {
-                    copies.set(Some(vec![member.worker.clone()]));
+                    copies.set(Some(vec![member.endpoint.clone()]));
                     Arc::new(Forward::new(copies.clone(), run.route.record.clone(), self.run.observes()))
                 };
                 let control = ready_control.map(|(member, copies)| Control {

@@ -26,20 +26,20 @@ impl Containers {
     /// The copies that answer, and whose restart waits for a long call.
     pub(super) fn stand_ins(&self, pool: &Pool) -> Vec<Arc<Endpoint>> {
         let can_stand_in = |member: &&Member| {
-            let record = member.worker.container().and_then(|it| self.records.get(&it.id));
+            let record = member.endpoint.container().and_then(|it| self.records.get(&it.id));
             let awaits_restart = record.is_some_and(|it| it.change == Some(Change::Restart));
             let has_time = member
                 .orders
                 .borrow()
                 .is_some_and(|leave| leave.since.elapsed() + LAST_OF_DRAIN < leave.patience);
-            let state = member.worker.state();
+            let state = member.endpoint.state();
             let answers = state.health.is_ready() && state.health.takes_calls();
             awaits_restart
                 && has_time
                 && answers
                 && state.calls.values().any(|call| !call.streams && call.sent + LONG_CALL < pool.copies.now())
         };
-        pool.members.iter().filter(can_stand_in).map(|member| member.worker.clone()).collect()
+        pool.members.iter().filter(can_stand_in).map(|member| member.endpoint.clone()).collect()
     }
 
     /// Notes a change, and lets the copy of its container finish its calls if the change ends that.
@@ -58,10 +58,10 @@ impl Containers {
 
         let copy = pool.members.iter().position(|it| it.stage != Stage::Leaving && it.has_container(id));
         let Some(index) = copy else { return };
-        let worker = pool.members[index].worker.clone();
+        let endpoint = pool.members[index].endpoint.clone();
         let run = pool.run.clone();
         let grace =
-            if is_paused || worker.state().health.is_frozen() { Duration::ZERO } else { run.spec.grace };
+            if is_paused || endpoint.state().health.is_frozen() { Duration::ZERO } else { run.spec.grace };
         if change == Change::Remove {
             pool.pass_on_sessions(index);
         }
@@ -73,19 +73,19 @@ impl Containers {
 
         let neighbour = self.own().find(|it| it.id == id).and_then(|it| it.needs_restart_after.as_ref());
         if let Some(neighbour) = neighbour {
-            let text = format!("{worker} is restarted, because {neighbour} has been");
-            pool.report(Some(v1::CopyExit { copy: worker.number, text, ..Default::default() }));
+            let text = format!("{endpoint} is restarted, because {neighbour} has been");
+            pool.report(Some(v1::CopyExit { copy: endpoint.number, text, ..Default::default() }));
         }
-        if let Some((what, container)) = trouble.zip(worker.container()) {
+        if let Some((what, container)) = trouble.zip(endpoint.container()) {
             let source = Source {
                 ward: &run.incarnation.ward,
                 incarnation: run.incarnation.number,
-                copy: worker.number,
+                copy: endpoint.number,
             };
             let ended =
                 run.not_serving(format!("container {}", container.name), what, run.tail.last_words(source));
-            let exit = v1::CopyExit { copy: worker.number, ..Default::default() };
-            pool.copy_failed(&format!("{worker} is restarted; it"), exit, Some(worker.started.at), ended);
+            let exit = v1::CopyExit { copy: endpoint.number, ..Default::default() };
+            pool.copy_failed(&format!("{endpoint} is restarted; it"), exit, Some(endpoint.started.at), ended);
         }
     }
 

@@ -39,7 +39,7 @@ pub(super) fn diagnose(
     let observes = run.observes();
     let gets_calls = run.program.protocol != Protocol::None;
     let (broken, is_frozen, activity) = copy.map_or((None, false, Activity::Idle), |copy| {
-        let state = copy.worker.state();
+        let state = copy.endpoint.state();
         (state.health.restart_reason().cloned(), state.health.is_frozen(), state.activity)
     });
     // It may be importing or recovering its data.
@@ -49,9 +49,8 @@ pub(super) fn diagnose(
     let follows_neighbour = record.left_behind_at.is_some_and(|at| at.elapsed() > TIME_FOR_COMPOSE)
         && !is_still_starting
         && !may_be_recovering;
-    let is_worn = record.is_asked
-        || follows_neighbour
-        || copy.is_some_and(|it| it.is_convicted || it.worn_out.is_some());
+    let is_worn =
+        record.is_asked || follows_neighbour || copy.is_some_and(|it| it.is_outlier || it.worn_out.is_some());
     let otherwise = is_worn.then_some(Urgency::InTurn);
     // While the node observes, only a timeout of the user makes a copy `broken`.
     let is_kept = observes && !is_worn && broken.is_none();
@@ -60,7 +59,7 @@ pub(super) fn diagnose(
             return Diagnosis { what: Some(what), restart: Some(urgency) };
         }
         if let Some(copy) = copy {
-            copy.worker.note_replacement(what.clone());
+            copy.endpoint.note_replacement(what.clone());
         }
         Diagnosis { what: Some(format!("{what}; it is not restarted, because of --observe")), restart: None }
     };
