@@ -3,16 +3,15 @@
 
 use std::{
     convert::Infallible,
-    pin::Pin,
+    mem,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
-    task::{Context, Poll},
     time::Duration,
 };
 
-use futures_util::{Stream, future::OptionFuture};
+use futures_util::{Stream, future::OptionFuture, stream};
 use hyper_util::rt::TokioIo;
 use tokio::{
     sync::mpsc,
@@ -74,28 +73,19 @@ pub(crate) struct SessionLink {
 
 /// The stream of messages to the supervisor. Error records that are still queued when the session ends go
 /// back to the error buffer and are sent in the next session.
-struct Outgoing {
+fn outgoing(
     messages: mpsc::Receiver<NodeMessage>,
     error_buffer: ErrorBuffer,
-}
-
-impl Stream for Outgoing {
-    type Item = NodeMessage;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<NodeMessage>> {
-        self.messages.poll_recv(context)
-    }
-}
-
-impl Drop for Outgoing {
-    fn drop(&mut self) {
-        self.messages.close();
-        while let Ok(message) = self.messages.try_recv() {
+) -> impl Stream<Item = NodeMessage> {
+    let mut messages = mem::DropGuard::new(messages, move |mut messages| {
+        messages.close();
+        while let Ok(message) = messages.try_recv() {
             if let Some(Up::Errors(records)) = message.kind {
-                self.error_buffer.give_back(records);
+                error_buffer.give_back(records);
             }
         }
-    }
+    });
+    stream::poll_fn(move |cx| messages.poll_recv(cx))
 }
 
 /// An event of the session, for the control loop.
@@ -275,7 +265,7 @@ async fn attend(
     let (channel, received) =
         connected.map_err(|error| End::Other(format!("{uri}: {}", root_cause(&error))))?;
     let (up, messages) = mpsc::channel(QUEUE);
-    let queue = Outgoing { messages, error_buffer: error_buffer.clone() };
+    let queue = outgoing(messages, error_buffer.clone());
     let given_up = CancellationToken::new();
     let link = SessionLink { up, _given_up: given_up.clone().drop_guard() };
     let node_has_ended = |_| End::Other("the node has ended".to_owned());
@@ -364,7 +354,7 @@ mod tests {
         let (up, messages) = mpsc::channel(QUEUE);
         let given_up = CancellationToken::new();
         let link = SessionLink { up, _given_up: given_up.drop_guard() };
-        let queue = Outgoing { messages, error_buffer: error_buffer.clone() };
+        let queue = outgoing(messages, error_buffer.clone());
         let message = |kind| NodeMessage { kind: Some(kind) };
         assert!(link.up.try_send(message(Up::Goodbye(Default::default()))).is_ok());
         assert!(link.up.try_send(message(Up::Errors(records))).is_ok());

@@ -11,6 +11,7 @@ mod loser_end;
 use std::{
     convert::Infallible,
     future::poll_fn,
+    mem::DropGuard,
     sync::{Arc, OnceLock},
     task::{Context, Poll},
 };
@@ -90,6 +91,14 @@ impl LayeredCall {
         }
     }
 
+    /// Gives the work a task of its own if a layer drops its future, as a timeout does. Other callers may wait for it.
+    fn spawn_leftover(&self) {
+        let work = self.work.lock().take();
+        if let Some((work, runtime)) = work.zip(Handle::try_current().ok()) {
+            runtime.spawn(work);
+        }
+    }
+
     /// Ready if there is no work left.
     fn poll_work(&self, cx: &mut Context<'_>) -> Poll<()> {
         let Some(mut work) = self.work.lock().take() else { return Poll::Ready(()) };
@@ -165,7 +174,7 @@ pub(super) async fn call_wards(
     };
     request.extensions_mut().insert(layered.clone());
     let inner_side = layered.inner_side.token();
-    let _leftover = SpawnLeftover(&layered);
+    let _leftover = DropGuard::new(&*layered, LayeredCall::spawn_leftover);
 
     let mut reply = wards.call(request);
     let reply_side = &*layered;
@@ -197,16 +206,4 @@ fn is_of_loser(reply: &Response<Body>) -> bool {
 
 fn cancelled() -> Response<Body> {
     Status::cancelled("the call was cancelled").into_http()
-}
-
-/// Gives the work a task of its own if a layer drops its future, as a timeout does. Other callers may wait for it.
-struct SpawnLeftover<'a>(&'a LayeredCall);
-
-impl Drop for SpawnLeftover<'_> {
-    fn drop(&mut self) {
-        let work = self.0.work.lock().take();
-        if let Some((work, runtime)) = work.zip(Handle::try_current().ok()) {
-            runtime.spawn(work);
-        }
-    }
 }
