@@ -47,6 +47,13 @@ pub(crate) fn delegate(request: &mut Request<Body>) {
     let Some(header) = find_header(request.headers(), &ON_BEHALF_OF) else { return };
     let named = header.to_str().ok().and_then(|id| id.parse::<Identity>().ok());
     request.headers_mut().remove(ON_BEHALF_OF);
+    if let Err(why) = call_as(request, named) {
+        request.extensions_mut().insert(Caller::Unknown(why.into()));
+    }
+}
+
+/// Makes the `named` identity the caller, if the present one may delegate. The error says why the caller counts as unknown.
+fn call_as(request: &mut Request<Body>, named: Option<Identity>) -> Result<(), &'static str> {
     // Others could use it to call wards that are only for operators. Without TLS, those are open anyway.
     let is_supervisor = |caller: &Caller| caller.identity().is_some_and(|it| it.role() == Role::Supervisor);
     let is_up = identity(request).is_some_and(|it| it.is_up());
@@ -57,26 +64,22 @@ pub(crate) fn delegate(request: &mut Request<Body>) {
     let named = named.map(|it| it.with_up(names_up));
     // A supervisor of 0.1.2 renews a certificate without the rights of `up`. Its visitors must not count as that node.
     if entrance.is_some() && !is_up && identity(request).is_some_and(|it| it.role() == Role::Node) {
-        let why =
-            "its entrance lacks the rights of `up`; join again with a token from `wardkeep tls token --up`";
-        request.extensions_mut().insert(Caller::Unknown(why.into()));
-        return;
+        return Err(
+            "its entrance lacks the rights of `up`; join again with a token from `wardkeep tls token --up`",
+        );
     }
     if let Some(entrance) = entrance
         && (is_up || request.extensions().get().is_none_or(is_supervisor))
     {
         let is_joined = is_up || entrance == JOINED_ENTRANCE;
         request.extensions_mut().insert(Public { is_joined });
-        let refusal = match &named {
-            None => Some("the ward has `allow`, and the caller has shown no certificate to the proxy"),
-            Some(named) if is_joined && named.role() != Role::Client => {
-                Some("the ward has `allow`, and a machine that has joined can call only on behalf of clients")
-            }
-            Some(_) => None,
-        };
-        if let Some(why) = refusal {
-            request.extensions_mut().insert(Caller::Unknown(why.into()));
-            return;
+        let named = named
+            .as_ref()
+            .ok_or("the ward has `allow`, and the caller has shown no certificate to the proxy")?;
+        if is_joined && named.role() != Role::Client {
+            return Err(
+                "the ward has `allow`, and a machine that has joined can call only on behalf of clients",
+            );
         }
     }
     let key = match request.extensions().get::<Caller>() {
@@ -85,26 +88,22 @@ pub(crate) fn delegate(request: &mut Request<Body>) {
         Some(Caller::Known { key, .. }) if request.extensions().get::<Public>().is_some() => key.clone(),
         Some(Caller::Known { identity, key }) if identity.role() == Role::Proxy => {
             if named.as_ref().is_some_and(|named| named.role() != Role::Client) {
-                request
-                    .extensions_mut()
-                    .insert(Caller::Unknown("a proxy can call only on behalf of clients".into()));
-                return;
+                return Err("a proxy can call only on behalf of clients");
             }
             key.clone()
         }
         // A supervisor on the same machine needs no certificate.
         None if request.extensions().get::<Peer>().is_some_and(|peer| peer.is_own()) => Arc::default(),
         None => {
-            let why = "only a supervisor with a certificate, or of the node's own user, can call on behalf of others";
-            request.extensions_mut().insert(Caller::Unknown(why.into()));
-            return;
+            return Err(
+                "only a supervisor with a certificate, or of the node's own user, can call on behalf of others",
+            );
         }
-        Some(_) => return,
+        Some(_) => return Ok(()),
     };
-    request.extensions_mut().insert(match named {
-        Some(identity) => Caller::Known { identity: identity.into(), key },
-        None => Caller::Unknown("it calls on behalf of an identity that is not valid".into()),
-    });
+    let identity = named.ok_or("it calls on behalf of an identity that is not valid")?.into();
+    request.extensions_mut().insert(Caller::Known { identity, key });
+    Ok(())
 }
 
 /// Checks that the caller may make a request that leads to `target`.
