@@ -28,11 +28,9 @@ use std::{sync::Arc, time::Duration};
 use futures_util::future::BoxFuture;
 use http::{Request, Response, Uri};
 use tokio::{
-    runtime::Handle,
     sync::{RwLock, mpsc},
     time::Instant,
 };
-use tokio_util::task::AbortOnDropHandle;
 use tonic::body::Body;
 use wardkeep_proto::{
     descriptors::Methods,
@@ -142,8 +140,8 @@ struct State {
 }
 
 impl Tap {
-    /// The handle owns the task that makes shadowed calls.
-    pub(crate) fn start(sides: Sides, runtime: &Handle) -> (Arc<Self>, AbortOnDropHandle<()>) {
+    /// The future makes the shadowed calls.
+    pub(crate) fn new(sides: Sides) -> (Arc<Self>, impl Future<Output = ()>) {
         let (samples, queue) = mpsc::channel(shadow::QUEUE);
         let tap = Arc::new(Self {
             sides,
@@ -152,7 +150,7 @@ impl Tap {
             samples,
             turn: RwLock::default(),
         });
-        (tap.clone(), AbortOnDropHandle::new(runtime.spawn(shadow::run(tap, queue))))
+        (tap.clone(), shadow::run(tap, queue))
     }
 
     pub(crate) fn set(&self, mode: Mode) {

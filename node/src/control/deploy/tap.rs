@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use tokio::{runtime::Handle, time::Instant};
-use tokio_util::task::AbortOnDropHandle;
+use tokio::{runtime::Handle, task::JoinSet, time::Instant};
 use wardkeep_proto::{descriptors::Methods, fields::Types, v1::DeployStage as Stage};
 use wardkeep_server::{boxed_service::BoxedService, deploys::schema::Schema, wire};
 
@@ -19,15 +18,17 @@ use crate::{
 pub(super) struct Tapped {
     pub(super) tap: Arc<Tap>,
     route: Arc<Route>,
-    tasks: Vec<AbortOnDropHandle<()>>,
+    tasks: JoinSet<()>,
 }
 
 impl Tapped {
     fn start(sides: Sides, runtime: &Handle) -> Self {
         let route = sides.old.clone();
-        let (tap, shadows) = Tap::start(sides, runtime);
+        let (tap, shadows) = Tap::new(sides);
+        let mut tasks = JoinSet::new();
+        tasks.spawn_on(shadows, runtime);
         route.record.intercept(Some(tap.clone()));
-        Self { tap, route, tasks: vec![shadows] }
+        Self { tap, route, tasks }
     }
 }
 
@@ -50,9 +51,7 @@ impl ControlLoop {
             let sides = Sides { needs_caller, ..self.sides(part, new)? };
             part.tapped = None;
             let mut tapped = Tapped::start(sides, &runtime);
-            tapped
-                .tasks
-                .push(AbortOnDropHandle::new(runtime.spawn(schema::compare_with_node(tapped.tap.clone()))));
+            tapped.tasks.spawn_on(schema::compare_with_node(tapped.tap.clone()), &runtime);
             part.tapped = Some(tapped);
             part.set_mode(Mode::Shadow);
         }
@@ -74,7 +73,7 @@ impl ControlLoop {
         let mut tapped = Tapped::start(sides, &runtime);
         tapped.tap.compare_schemas(&described, &candidate.offer.services);
         let measure = usage::measure(tapped.tap.clone(), copies, candidate.copies.clone());
-        tapped.tasks.push(AbortOnDropHandle::new(runtime.spawn(measure)));
+        tapped.tasks.spawn_on(measure, &runtime);
         part.tapped = Some(tapped);
         self.check_pages_after(part, candidate.copies.clone());
         Ok(())
@@ -99,7 +98,7 @@ impl ControlLoop {
             && let Some(tapped) = &mut part.tapped
         {
             let requests = own_requests::begin(tapped.tap.clone(), std::mem::take(&mut part.order.requests));
-            tapped.tasks.push(AbortOnDropHandle::new(self.setup.host.home.runtime.spawn(requests)));
+            tapped.tasks.spawn_on(requests, &self.setup.host.home.runtime);
         }
     }
 
