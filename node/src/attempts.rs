@@ -121,29 +121,6 @@ impl AttemptRegistry {
         }
     }
 
-    fn leave(ticket: &mut Ticket, now: Instant) {
-        let Ticket { calls, name, attempt, arrival, arrived } = ticket;
-        let mut ended = Ended {
-            name: *name,
-            end: attempt.finish(now),
-            outcome: attempt.outcome(),
-            during: *arrived..now,
-            arrival: std::mem::take(arrival),
-            notes: std::mem::take(&mut attempt.notes.lock()),
-        };
-
-        let mut shard = calls.shard(name);
-        shard.in_flight.remove(name);
-        let method = &mut ended.arrival.method;
-        if method.len() > MAX_METHOD_BYTES {
-            *method = Arc::default();
-        } else if let Some(last) = shard.ended.recent().back().filter(|last| last.arrival.method == *method) {
-            // Thousands of small strings that outlive their calls would slow the allocator down.
-            *method = last.arrival.method.clone();
-        }
-        shard.ended.add(ended);
-    }
-
     #[cfg(test)]
     fn known(&self) -> usize {
         let shards = self.shards.iter().map(|shard| shard.lock());
@@ -329,7 +306,27 @@ impl Ticket {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        AttemptRegistry::leave(self, Instant::now());
+        let now = Instant::now();
+        let Self { calls, name, attempt, arrival, arrived } = self;
+        let mut ended = Ended {
+            name: *name,
+            end: attempt.finish(now),
+            outcome: attempt.outcome(),
+            during: *arrived..now,
+            arrival: std::mem::take(arrival),
+            notes: std::mem::take(&mut attempt.notes.lock()),
+        };
+
+        let mut shard = calls.shard(name);
+        shard.in_flight.remove(name);
+        let method = &mut ended.arrival.method;
+        if method.len() > MAX_METHOD_BYTES {
+            *method = Arc::default();
+        } else if let Some(last) = shard.ended.recent().back().filter(|last| last.arrival.method == *method) {
+            // Thousands of small strings that outlive their calls would slow the allocator down.
+            *method = last.arrival.method.clone();
+        }
+        shard.ended.add(ended);
     }
 }
 

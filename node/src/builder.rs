@@ -51,7 +51,7 @@ use crate::{
     request::{Audience, NodeLayer, RouteTable, Routing},
     restart_hook::RestartHook,
     trial::candidate,
-    ward::{Ward, WardTable, rules},
+    ward::{Home, Ward, WardTable, rules},
 };
 
 /// The name under which a successor inherits the listener.
@@ -248,14 +248,9 @@ impl NodeBuilder {
         };
         let (snapshots, snapshot) = Snapshots::new();
         let handle = NodeHandle { owner_requests, snapshot, address };
-        let mut host = WardTable::new(
-            name.clone(),
-            Handle::current(),
-            wards,
-            error_buffer.clone(),
-            call_limits,
-            self.info.observes,
-        );
+        let (home, events) =
+            Home::new(name.clone(), Handle::current(), error_buffer.clone(), call_limits, self.info.observes);
+        let mut host = WardTable::new(home, events, wards);
         if keeps_word {
             let (kept, limits) = Kept::read(&state, &own_rules);
             host.home.limits.obey(limits);

@@ -69,22 +69,20 @@ pub use wardkeep_steward::{Backoff, Escalate, GroupSpec, Restart, Strategy};
 
 pub use crate::{
     attempts::in_flight::AttemptsInFlight,
-    one_off::StoredReleases,
-    overload::worker_queue::WorkerQueue,
-    reexec::{has_socket_of_systemd, socket_of_systemd},
-    upgrader::Upgrader,
-    ward::rules::DeployRules,
-};
-pub use crate::{
     builder::NodeBuilder,
     config::NodeConfig,
     control::NodeSnapshot,
     error::NodeError,
     last_words::last_words,
     node::{Node, NodeHandle},
+    one_off::StoredReleases,
+    overload::worker_queue::WorkerQueue,
     overload::{Priority, Rate, TenantLimits, Tenants},
+    reexec::{has_socket_of_systemd, socket_of_systemd},
     request::Audience,
     signals::{shutdown_signal, signalled},
+    upgrader::Upgrader,
+    ward::rules::DeployRules,
     ward::{OnPanic, OrderError, ProcessWard, ServiceWard, TaskWard, Ward, WardContext, WorkUnit},
 };
 #[doc(hidden)]

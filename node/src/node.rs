@@ -136,10 +136,7 @@ impl NodeHandle {
     }
 
     async fn ask(&self, request: impl FnOnce(Answer) -> OwnerRequest) -> Result<(), Error> {
-        let (answer, answered) = oneshot::channel();
-        // If the node has ended, the answer is dropped together with the request.
-        let _ = self.owner_requests.send(request(answer)).await;
-        answered.await.unwrap_or_else(|_| Err(NodeError::Ended.into()))
+        control::ask(&self.owner_requests, request).await.unwrap_or_else(|| Err(NodeError::Ended.into()))
     }
 }
 

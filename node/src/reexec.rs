@@ -28,7 +28,9 @@ use crate::{error::NodeError, last_words};
 
 /// What is needed to restart the process in place. It is collected when the node is built, because the
 /// environment may have changed by the time of the restart.
-#[derive(Debug)]
+///
+/// The default always fails. It is for nodes that do not have a process of their own.
+#[derive(Debug, Default)]
 pub(crate) struct Plan {
     program: PathBuf,
     args: Vec<OsString>,
@@ -139,12 +141,6 @@ impl Plan {
         }
         let said = String::from_utf8_lossy(&ended.stderr);
         Err(last_words(&said).unwrap_or_else(|| format!("{name} ended with {}", ended.status)))
-    }
-
-    /// A plan that always fails, for nodes that do not have a process of their own.
-    #[cfg(any(test, feature = "testing"))]
-    pub(crate) fn none() -> Self {
-        Self { program: PathBuf::new(), args: Vec::new(), listener: None, check: None }
     }
 
     /// Replaces this process with a new image of its program. Returns only if that fails.

@@ -65,9 +65,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 /// The context of a ward that has no node, for tests of a single worker. It records what the worker does.
 #[derive(Debug)]
 pub struct TestContext {
-    context: WardContext,
     incarnation: Arc<Incarnation>,
-    error_buffer: ErrorBuffer,
 }
 
 impl TestContext {
@@ -76,16 +74,14 @@ impl TestContext {
     /// # Panics
     /// Panics if it is called outside of a tokio runtime.
     pub fn new(ward: &str) -> Self {
-        let error_buffer = ErrorBuffer::new();
         let runtime = tokio::runtime::Handle::current();
-        let (home, _) = Home::new("test".into(), runtime, error_buffer.clone(), Arc::default(), false);
-        let incarnation = Incarnation::new(home, ward.into(), 0, 1, None, false);
-        Self { context: WardContext::of_ward(incarnation.clone()), incarnation, error_buffer }
+        let (home, _) = Home::new("test".into(), runtime, ErrorBuffer::new(), Arc::default(), false);
+        Self { incarnation: Incarnation::new(home, ward.into(), 0, 1, None, false) }
     }
 
     /// The context to pass to the worker.
     pub fn context(&self) -> WardContext {
-        self.context.clone()
+        WardContext::of_ward(self.incarnation.clone())
     }
 
     /// Number of pulses so far.
@@ -111,7 +107,7 @@ impl TestContext {
     /// The errors that the worker has reported since the last call. They include units of work that were
     /// dropped.
     pub fn errors(&self) -> Vec<Error> {
-        taken(&self.error_buffer)
+        taken(&self.incarnation.home.error_buffer)
     }
 
     /// Asks the worker to stop, as a node does first when it stops a ward.
@@ -175,7 +171,7 @@ pub fn bind<L: Listener>(
 ) -> Result<Node<L>, Error> {
     panics::install_hook();
     builder.hooks.is_simulated = true;
-    builder.serve_on(listener, address, reexec::Plan::none())
+    builder.serve_on(listener, address, reexec::Plan::default())
 }
 
 /// The second half of [`serve`].
@@ -219,11 +215,9 @@ impl TestNode {
     pub async fn run<T>(builder: NodeBuilder, test: impl AsyncFnOnce(&Self) -> T) -> T {
         panics::install_hook();
         // Nothing accepts connections here: calls go through `service`.
-        let listener = TcpListener::bind("127.0.0.1:0").map_err(|e| panic!("no loopback: {e}"));
-        let node = match listener.map(|listener| builder.listen_on(listener)) {
-            Ok(Ok(node)) => node,
-            Ok(Err(error)) | Err(error) => panic!("{error}"),
-        };
+        let listener =
+            TcpListener::bind("127.0.0.1:0").unwrap_or_else(|error| panic!("no loopback: {error}"));
+        let node = builder.listen_on(listener).unwrap_or_else(|error| panic!("{error}"));
         let Node { mut setup, router, handle, .. } = node;
         setup.supervisor = None;
         let name = setup.info.name.as_str().into();

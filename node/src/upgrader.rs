@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::{
-    sync::{mpsc, oneshot},
+    sync::mpsc,
     task::spawn_blocking,
     time::{Instant, sleep},
 };
@@ -12,7 +12,7 @@ use wardkeep_server::upgrade::{self, files::Manifest};
 
 use crate::{
     config::Read,
-    control::{Obstacle, OwnerRequest, UpgradeStep},
+    control::{Obstacle, OwnerRequest, UpgradeStep, ask},
     node::{Node, NodeHandle},
 };
 
@@ -73,9 +73,8 @@ impl Upgrader {
             let file = spawn_blocking(move || read.map(|read| read()).transpose());
             let file = file.await.map_err(|error| error.to_string())??;
 
-            let (answer, answered) = oneshot::channel();
-            self.send(UpgradeStep::Begin { file, asked_at, answer }).await;
-            match answered.await.map_err(|_| ENDED)? {
+            let begin = |answer| OwnerRequest::Upgrade(UpgradeStep::Begin { file, asked_at, answer });
+            match ask(&self.node.owner_requests, begin).await.ok_or(ENDED)? {
                 Ok((mut manifest, grace)) => {
                     if let Some(text) = text {
                         manifest.add_note(Self::FILE_NOTE, text);
@@ -93,18 +92,13 @@ impl Upgrader {
     /// # Errors
     /// Fails if the node has ended.
     pub async fn hand_over(&self, manifest: Manifest) -> Result<Manifest, String> {
-        let (answer, answered) = oneshot::channel();
-        self.send(UpgradeStep::HandOver(manifest, answer)).await;
-        Ok(answered.await.map_err(|_| ENDED)?)
+        let hand_over = |answer| OwnerRequest::Upgrade(UpgradeStep::HandOver(manifest, answer));
+        Ok(ask(&self.node.owner_requests, hand_over).await.ok_or(ENDED)?)
     }
 
     /// Tells the supervisor how an upgrade has ended.
     pub async fn report(&self, outcome: v1::UpgradeOutcome, why: String) {
-        self.send(UpgradeStep::Report(outcome, why)).await;
-    }
-
-    async fn send(&self, step: UpgradeStep) {
-        // If the node has ended, the answer is dropped together with the request.
-        let _ = self.node.owner_requests.send(OwnerRequest::Upgrade(step)).await;
+        // A node that has ended has no supervisor to tell.
+        let _ = self.node.owner_requests.send(OwnerRequest::Upgrade(UpgradeStep::Report(outcome, why))).await;
     }
 }

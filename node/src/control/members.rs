@@ -85,7 +85,7 @@ impl ControlLoop {
     /// Tells the steward in charge about a ward that was added or has new settings.
     pub(crate) fn announce_ward(&mut self, slot: u32) {
         let Some(hosted) = self.setup.host.at(slot) else { return };
-        if let Some(route) = hosted.more.as_ref().and_then(|more| more.route.as_ref()) {
+        if let Some(route) = hosted.route() {
             route.warn_of_idle_patterns(hosted.ward.services());
         }
         let (ward, report) = (v1::Ward { results: None, ..hosted.view(self.name()) }, hosted.report());

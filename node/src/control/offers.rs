@@ -4,14 +4,17 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use tokio::{
-    sync::{Mutex, mpsc, oneshot},
+    sync::{Mutex, mpsc},
     time::Instant,
 };
 use tonic::{Request, Response, Status};
 use wardkeep_proto::{Error, v1};
 use wardkeep_server::offers;
 
-use crate::{control::OwnerRequest, error::NodeError};
+use crate::{
+    control::{OwnerRequest, ask},
+    error::NodeError,
+};
 
 /// An answer is used for so long. However many clients ask, they cannot keep the control loop busy.
 const FRESH_FOR: Duration = Duration::from_millis(200);
@@ -25,12 +28,6 @@ impl Offers {
     pub(crate) fn new(control: mpsc::Sender<OwnerRequest>) -> Self {
         Self { control, latest: Mutex::default() }
     }
-
-    async fn ask_control_loop(&self) -> Option<v1::Member> {
-        let (answer, answered) = oneshot::channel();
-        self.control.send(OwnerRequest::Offers(answer)).await.ok()?;
-        answered.await.ok()
-    }
 }
 
 #[tonic::async_trait]
@@ -42,7 +39,8 @@ impl v1::offers_server::Offers for Offers {
         {
             return Ok(Response::new(member.clone()));
         }
-        let member = self.ask_control_loop().await.ok_or_else(|| Error::from(NodeError::Ended))?;
+        let member =
+            ask(&self.control, OwnerRequest::Offers).await.ok_or_else(|| Error::from(NodeError::Ended))?;
         *latest = Some((Instant::now(), member.clone()));
         Ok(Response::new(member))
     }

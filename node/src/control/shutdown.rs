@@ -2,7 +2,7 @@
 
 use std::{iter::from_fn, pin::pin, time::Duration};
 
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, Interval, sleep_until, timeout};
 use wardkeep_proto::v1::{self, node_message::Kind as Up, steward_message::Kind as Down};
 use wardkeep_server::{systemd::Systemd, wire::EXTRA_STOP_TIME};
 
@@ -38,13 +38,7 @@ impl ControlLoop {
         let mut busy_at = Instant::now();
         let mut sweep = sweep_timer();
         while busy_at.elapsed() < TIME_TO_STORE && Instant::now() < limit {
-            tokio::select! {
-                noticed = self.setup.host.noticed() => self.setup.host.settle(noticed),
-                _ = sweep.tick() => self.sweep(),
-                Some(event) = self.session_events.recv() => self.on_event(event),
-            }
-            self.settle();
-            self.extend_stop_timeout(Duration::ZERO);
+            self.put_off_stop(&mut sweep, Self::on_event).await;
             if self.accepted_work().is_some() {
                 busy_at = Instant::now();
             }
@@ -186,14 +180,19 @@ impl ControlLoop {
         }
         let mut sweep = sweep_timer();
         while self.check_no_release_command().is_err() {
-            tokio::select! {
-                noticed = self.setup.host.noticed() => self.setup.host.settle(noticed),
-                _ = sweep.tick() => self.sweep(),
-                Some(event) = self.session_events.recv() => self.on_event_while_leaving(event),
-            }
-            self.settle();
-            self.extend_stop_timeout(Duration::ZERO);
+            self.put_off_stop(&mut sweep, Self::on_event_while_leaving).await;
         }
+    }
+
+    /// One turn of the control loop while the wards may not stop yet.
+    async fn put_off_stop(&mut self, sweep: &mut Interval, on_event: fn(&mut Self, SessionEvent)) {
+        tokio::select! {
+            noticed = self.setup.host.noticed() => self.setup.host.settle(noticed),
+            _ = sweep.tick() => self.sweep(),
+            Some(event) = self.session_events.recv() => on_event(self, event),
+        }
+        self.settle();
+        self.extend_stop_timeout(Duration::ZERO);
     }
 
     fn extend_stop_timeout(&self, time: Duration) {

@@ -54,6 +54,16 @@ pub(crate) enum OwnerRequest {
     Ask(wardkeep_steward::Event),
 }
 
+/// Sends a request to the control loop, and waits for its answer. `None` if the node has ended.
+pub(crate) async fn ask<T>(
+    control: &mpsc::Sender<OwnerRequest>,
+    request: impl FnOnce(oneshot::Sender<T>) -> OwnerRequest,
+) -> Option<T> {
+    let (answer, answered) = oneshot::channel();
+    control.send(request(answer)).await.ok()?;
+    answered.await.ok()
+}
+
 /// What an [`Upgrader`](crate::Upgrader) asks for.
 pub(crate) enum UpgradeStep {
     /// Begin a handover, unless something is in the way. The answer also has the longest grace of a ward.

@@ -16,7 +16,6 @@ mod successes;
 
 use std::{
     collections::{BTreeMap, HashMap},
-    fmt,
     hash::Hasher as _,
     path::{Path, PathBuf},
     sync::Arc,
@@ -251,6 +250,7 @@ impl Recogniser {
 }
 
 /// A request in progress, until this is dropped.
+#[derive(Debug)]
 pub(crate) struct NotedRequest {
     requests: Arc<FatalRequests>,
     /// `None` once a death does not count against it any more.
@@ -278,12 +278,6 @@ impl NotedRequest {
 
     pub(crate) fn end(mut self, has_succeeded: bool) {
         self.has_succeeded = has_succeeded;
-    }
-}
-
-impl fmt::Debug for NotedRequest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("NotedRequest").field(&self.slot).finish()
     }
 }
 

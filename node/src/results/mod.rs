@@ -207,7 +207,8 @@ impl Window {
             self.forget(now, 0, RECENT);
         }
         let all = self.sum(now, LONGEST);
-        let latencies = self.latencies(now).message();
+        // A ward that has become slow gets few calls. Its earlier ones must not hide that.
+        let latencies = self.latest(now, RECENT, Duration::MAX).latencies.message();
         if all.failures == 0 {
             (self.failed_in_a_row, self.failure) = (0, None);
         }
@@ -280,26 +281,21 @@ impl Window {
         sum
     }
 
-    /// A ward that has become slow gets few calls. Its earlier ones must not hide that.
-    fn latencies(&self, now: Duration) -> Latencies {
+    /// The calls of the `last` time, and earlier ones up to the age of `oldest` until there are [`FEW_CALLS`].
+    fn latest(&self, now: Duration, last: Duration, oldest: Duration) -> Slice {
         let mut sum = Slice::default();
         for (at, slice) in self.closed.iter().rev() {
-            if now.saturating_sub(*at) < RECENT || sum.calls < FEW_CALLS {
+            let age = now.saturating_sub(*at);
+            if age < last || age < oldest && sum.calls < FEW_CALLS {
                 sum.merge(slice);
             }
         }
-        sum.latencies
+        sum
     }
 
     /// `None` if there have been too few calls lately. One slow call says nothing.
     fn latest_median(&self, now: Duration) -> Option<Duration> {
-        let mut sum = Slice::default();
-        for (at, slice) in self.closed.iter().rev() {
-            let age = now.saturating_sub(*at);
-            if age < LATEST || age < RECENT && sum.calls < FEW_CALLS {
-                sum.merge(slice);
-            }
-        }
+        let sum = self.latest(now, LATEST, RECENT);
         if sum.calls < FEW_CALLS { None } else { sum.latencies.median() }
     }
 

@@ -54,8 +54,7 @@ impl Run {
         changed: Arc<Notify>,
     ) -> Launched {
         let nowhere = self.upstream(Address::Unix(PathBuf::new()));
-        let endpoint =
-            Endpoint::new(own.copy(), Place::Group(begun.group()), nowhere, origin, own.calls().clone());
+        let endpoint = Endpoint::new(Place::Group(begun.group()), nowhere, origin, own.calls().clone());
         if begun.is_ready() {
             endpoint.state().set_ready(Arc::default());
         }

@@ -21,7 +21,6 @@ use super::{
     size,
     upstream::{Address, Fault, Upstream},
 };
-use crate::ward::Incarnation;
 
 /// Pause between two checks of a container that is well and has no calls. Its engine says at once when it ends.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -56,8 +55,7 @@ pub(super) struct Checks {
 
 impl Checks {
     pub(super) fn source(&self) -> Source<'_> {
-        let Incarnation { ward, number, .. } = &*self.run.incarnation;
-        Source { ward, incarnation: *number, copy: self.endpoint.number }
+        self.run.incarnation.source(self.endpoint.number)
     }
 
     /// Returns when its checks have failed for too long: "after 5s, because it ...".

@@ -79,7 +79,7 @@ impl Run {
         let outgoing = CopyCalls::new(&self.incarnation.home.outgoing, self.incarnation.slot, number);
         let place = Place::Container(engine.clone(), container.clone());
         let address = Address::Container(engine.clone(), container.clone());
-        let endpoint = Endpoint::new(number, place, self.upstream(address), origin, outgoing);
+        let endpoint = Endpoint::new(place, self.upstream(address), origin, outgoing);
         if self.program.protocol == Protocol::None {
             endpoint.state().activity = Activity::Unknown;
         }

@@ -211,14 +211,13 @@ impl Endpoint {
     }
 
     pub(super) fn new(
-        number: u64,
         place: Place,
         upstream: Upstream,
         started: Started,
         outgoing: Arc<CopyCalls>,
     ) -> Arc<Self> {
         Arc::new(Self {
-            number,
+            number: outgoing.number,
             place,
             upstream,
             started,
@@ -309,6 +308,7 @@ pub(crate) struct Totals {
 }
 
 /// The copies that take calls.
+#[derive(Default)]
 pub(crate) struct Copies {
     /// `None` while the ward is down.
     ready: watch::Sender<Option<Vec<Arc<Endpoint>>>>,
@@ -324,7 +324,7 @@ pub(crate) struct Copies {
     cpu: Mutex<Duration>,
     /// By number. Lock it before the state of a copy.
     pub(super) siblings: Mutex<Siblings<u64>>,
-    origin: Instant,
+    origin: Origin,
     standings: Mutex<Standings>,
     /// All that may have calls: also candidates, and those that finish their last ones.
     endpoints: Mutex<Vec<Weak<Endpoint>>>,
@@ -335,25 +335,12 @@ pub(crate) struct Copies {
     asset_nodes: Mutex<(Vec<u32>, Duration)>,
 }
 
-impl Default for Copies {
+/// When a list of copies was made. Its times count from then.
+struct Origin(Instant);
+
+impl Default for Origin {
     fn default() -> Self {
-        let (ready, turn, cpu, siblings) = Default::default();
-        Self {
-            ready,
-            turn,
-            queue: Mutex::default(),
-            declared_workers: Mutex::default(),
-            cpu,
-            siblings,
-            origin: Instant::now(),
-            standings: Mutex::default(),
-            endpoints: Mutex::default(),
-            are_stopped: false.into(),
-            pages: Mutex::default(),
-            line: Arc::default(),
-            worker_freed: Notify::new(),
-            asset_nodes: Mutex::default(),
-        }
+        Self(Instant::now())
     }
 }
 
@@ -373,7 +360,7 @@ impl Copies {
     }
 
     pub(super) fn at(&self, time: Instant) -> Duration {
-        time - self.origin
+        time - self.origin.0
     }
 
     /// Sets who takes calls. After this, no other copy gets a new one.

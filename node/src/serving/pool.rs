@@ -30,7 +30,7 @@ use tokio::{
     sync::{Notify, mpsc, watch},
     time::Instant,
 };
-use wardkeep_proto::v1::{self, ExitKind};
+use wardkeep_proto::v1;
 
 use self::{
     backoff::Backoff,
@@ -58,7 +58,7 @@ use super::{
     results,
     run::{LAST_CALLS, Launch, Leave, Run},
 };
-use crate::ward::{Ended, Handler, ServiceDescription, WardEvent, open_route};
+use crate::ward::{Ended, ServiceDescription, WardEvent, open_route};
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -124,6 +124,11 @@ pub(crate) fn start(run: Arc<Run>, inherited: Option<Inherited>) -> (PoolHandle,
         None => handle.order(Order::Start(pool.run.clone())),
     }
     (handle, pool.run(kind, received))
+}
+
+/// What has happened to a copy, for operators.
+fn event(copy: u64, text: String) -> v1::CopyExit {
+    v1::CopyExit { copy, text, ..Default::default() }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -232,8 +237,8 @@ impl Pool {
             ..ServiceDescription::of_program(serve)
         });
         self.copies.declare_workers(program.workers);
-        let handler = Handler::Program(self.copies.clone());
-        self.limits = open_route(description, route.clone(), incarnation.clone(), service, handler).boxed();
+        let copies = Some(self.copies.clone());
+        self.limits = open_route(description, route.clone(), incarnation.clone(), service, copies).boxed();
     }
 
     /// Stops all copies. The incarnation then ends like this, unless it has ended already.
@@ -261,6 +266,12 @@ impl Pool {
             patience,
             is_stuck,
         }));
+    }
+
+    /// Retires a copy that is not among the members, such as a candidate or a spare.
+    fn dismiss(&mut self, member: Member, grace: Duration, patience: Duration) {
+        self.members.push(member);
+        self.retire(self.members.len() - 1, grace, patience, false);
     }
 
     fn publish_ready(&self) {
@@ -372,14 +383,8 @@ impl Pool {
         }
         self.copies.siblings.lock().replaces(self.copies.now(), self.started + 1);
         self.members.iter_mut().for_each(|member| member.is_outlier |= member.endpoint.number == copy);
-        self.report(Some(v1::CopyExit {
-            copy,
-            text: format!(
-                "{evidence}; it is {}",
-                if self.outlook.restarts_in_place { "restarted" } else { "replaced" }
-            ),
-            ..Default::default()
-        }));
+        let fate = if self.outlook.restarts_in_place { "restarted" } else { "replaced" };
+        self.report(Some(event(copy, format!("{evidence}; it is {fate}"))));
     }
 
     /// Gives the sessions of a copy to its replacement. At another old copy, their users would soon be logged out again.

@@ -128,7 +128,7 @@ impl Run {
         let (child, group, way_out) =
             started.map_err(|error| self.failure().start_failed(StartError::new(&program, error)))?;
         let id = group.id().as_raw();
-        let endpoint = Endpoint::new(number, Place::Group(id), self.upstream(address), origin, outgoing);
+        let endpoint = Endpoint::new(Place::Group(id), self.upstream(address), origin, outgoing);
         let copy = Process {
             checks: Checks { run: self, settings, endpoint: endpoint.clone(), changed },
             group: id,
@@ -164,8 +164,7 @@ impl Run {
         let id = state.process.pid;
         let outgoing = CopyCalls::new(&self.incarnation.home.outgoing, self.incarnation.slot, state.number);
         let (child, group, way_out) = self.incarnation.adopt_process(&program, &outgoing, state.process);
-        let endpoint =
-            Endpoint::new(state.number, Place::Group(id), self.upstream(address), origin, outgoing);
+        let endpoint = Endpoint::new(Place::Group(id), self.upstream(address), origin, outgoing);
         if let Some(offer) = state.offer {
             endpoint.upstream.http.iter().for_each(|http| http.assume_loaded());
             let mut known = endpoint.state();

@@ -48,7 +48,7 @@ impl ReleaseCommand {
         self.state.send_replace(State { copy, started_at: Utc::now(), outcome: None });
         let Run { incarnation, program, release, tail, .. } = &*self.run;
         tail.expect_release_command(copy);
-        let source = Source { ward: &incarnation.ward, incarnation: incarnation.number, copy };
+        let source = incarnation.source(copy);
         let outcome = match (release.get(), &program.engine) {
             (Some(release), Some(engine)) => self.in_container(&**engine, release, source).await,
             (Some(release), None) => self.in_process(release, source).await,

@@ -315,10 +315,16 @@ fn spawn(task: impl Future<Output = ()> + Send + 'static) -> AbortOnDropHandle<(
 
 async fn connect(address: &Address) -> Result<Box<dyn Io>, Fault> {
     let opened = match address {
-        Address::Container(..) => {
-            timeout(CONTAINER_CONNECT_TIMEOUT, open_stream(address)).await.map_err(|_| Fault::Silent)?
+        Address::Unix(path) => {
+            UnixStream::connect(path).await.and_then(spare_reserve).map(|it| Box::new(it) as Box<dyn Io>)
         }
-        _ => open_stream(address).await,
+        Address::Tcp(address) => connect_tcp(*address.load_full()).await,
+        Address::Container(engine, container)
+            if let Some(address) = container.get().and_then(|it| it.address) =>
+        {
+            timeout(CONTAINER_CONNECT_TIMEOUT, engine.connect(address)).await.map_err(|_| Fault::Silent)?
+        }
+        Address::Container(..) => Err(io::ErrorKind::NotFound.into()),
     };
     opened.map_err(|error| match error.kind() {
         io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => {
@@ -327,16 +333,6 @@ async fn connect(address: &Address) -> Result<Box<dyn Io>, Fault> {
         _ if is_shortage(&error) => Fault::NotAsked(error.to_string()),
         _ => Fault::Unreachable(error.to_string()),
     })
-}
-
-async fn open_stream(address: &Address) -> io::Result<Box<dyn Io>> {
-    match address {
-        Address::Unix(path) => Ok(Box::new(spare_reserve(UnixStream::connect(path).await?)?)),
-        Address::Tcp(address) => connect_tcp(*address.load_full()).await,
-        Address::Container(engine, container) => {
-            engine.connect(container.get().and_then(|it| it.address).ok_or(io::ErrorKind::NotFound)?).await
-        }
-    }
 }
 
 /// A container as it was when its copy began. That of a candidate is set once it has been made.

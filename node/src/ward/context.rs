@@ -375,13 +375,8 @@ impl WardContext {
             call.worked(begun.elapsed());
             done
         });
-        async move {
-            match run.await {
-                Ok(result) => result,
-                // Panics are caught above, so the runtime is shutting down.
-                Err(_) => Err(NodeError::Cancelled.into()),
-            }
-        }
+        // Panics are caught above, so it fails only if the runtime is shutting down.
+        async move { run.await.unwrap_or_else(|_| Err(NodeError::Cancelled.into())) }
     }
 }
 

@@ -246,7 +246,7 @@ impl Ward {
     pub(crate) fn spec_message(&self) -> v1::WardSpec {
         let Rules { after, quarantine_retry, max_failure_rate, replace_failing, safe, idempotent, .. } =
             &*self.rules;
-        let is_http = self.program().is_some_and(|program| program.is_http());
+        let is_http = self.is_http();
         v1::WardSpec {
             after: after.clone(),
             waits_without_limit: self.rules.waits_without_limit,

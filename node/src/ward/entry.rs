@@ -147,7 +147,7 @@ impl HostedWard {
     }
 
     pub(crate) fn keep_output_in(&self, dir: &Path) {
-        if let Some(tail) = self.more.as_ref().and_then(|more| more.tail.as_ref()) {
+        if let Some(tail) = self.tail() {
             tail.attach(OutputFiles::new(dir, self.ward.name()));
         }
     }
@@ -173,6 +173,19 @@ impl HostedWard {
             Control::Pool => self.pool()?.copies.first_pid(),
             _ => self.incarnation.as_ref()?.program_group(),
         }
+    }
+
+    /// The process groups of its ready copies, or that of its program.
+    pub(crate) fn process_groups(&self) -> Vec<i32> {
+        self.pool().map_or_else(|| Vec::from_iter(self.process_group()), |pool| pool.copies.groups())
+    }
+
+    pub(crate) fn route(&self) -> Option<&Arc<Route>> {
+        self.more.as_ref()?.route.as_ref()
+    }
+
+    pub(crate) fn tail(&self) -> Option<&Arc<Tail>> {
+        self.more.as_ref()?.tail.as_ref()
     }
 
     pub(crate) fn pool(&self) -> Option<&PoolHandle> {
@@ -279,8 +292,7 @@ impl HostedWard {
 
     /// Number of replies that were dropped because they came from an aborted incarnation.
     pub(crate) fn fenced(&self) -> u64 {
-        let route = self.more.as_ref().and_then(|more| more.route.as_ref());
-        route.map_or(0, |route| route.record.fenced.load(Relaxed))
+        self.route().map_or(0, |route| route.record.fenced.load(Relaxed))
     }
 
     /// Takes over a new status line and a new number of dropped replies. Returns whether one of them has

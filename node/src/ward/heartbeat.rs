@@ -32,7 +32,7 @@ const DEFAULT_SLICE: Duration = Duration::from_secs(1);
 
 /// The heartbeat counters of one incarnation. Each incarnation has its own, so that the work of an abandoned
 /// one does not count against the next.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Heartbeat {
     pulses: AtomicU32,
     /// Number of futures that wait and are not being polled now. While it is above 0, the ward counts as
@@ -55,12 +55,7 @@ struct Ring {
 impl Heartbeat {
     pub(crate) fn new(stall_timeout: Option<Duration>) -> Self {
         let millis = |time: Duration| NonZeroU32::new(time.as_millis().max(1).try_into().unwrap_or(u32::MAX));
-        Self {
-            pulses: AtomicU32::new(0),
-            waits: AtomicU32::new(0),
-            stall_timeout_ms: stall_timeout.and_then(millis),
-            work: OnceLock::new(),
-        }
+        Self { stall_timeout_ms: stall_timeout.and_then(millis), ..Self::default() }
     }
 
     pub(crate) fn stall_timeout(&self) -> Option<Duration> {

@@ -28,8 +28,8 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::body::Body;
 use wardkeep_process::{
-    Group, Guard, PROXY_VARIABLE, Program, child::Child, handover::ProcessState, inspect::INSPECTION_TIME,
-    machine::Machine,
+    Group, Guard, PROXY_VARIABLE, Program, Source, child::Child, handover::ProcessState,
+    inspect::INSPECTION_TIME, machine::Machine,
 };
 use wardkeep_proto::{
     Error,
@@ -242,6 +242,11 @@ impl Incarnation {
     /// The number of the copy that it stands for, or 0.
     pub(crate) fn copy(&self) -> u64 {
         self.parts.get().map_or(0, |parts| parts.copy)
+    }
+
+    /// What the output of one of its copies is marked with.
+    pub(crate) fn source(&self, copy: u64) -> Source<'_> {
+        Source { ward: &self.ward, incarnation: self.number, copy }
     }
 
     pub(crate) fn is_copy_ready(&self) -> bool {
@@ -555,6 +560,7 @@ pub(crate) async fn stop_order(signal: &mut StopSignal) -> StopOrder {
 }
 
 /// How an incarnation ended.
+#[derive(Default)]
 pub(crate) struct Ended {
     pub(crate) kind: v1::ExitKind,
     pub(crate) error: Option<Error>,
@@ -570,14 +576,7 @@ pub(crate) struct Ended {
 
 impl Ended {
     pub(crate) fn new(kind: v1::ExitKind) -> Self {
-        Self {
-            kind,
-            error: None,
-            unclean_stop: None,
-            is_out_of_memory: false,
-            traceparent: None,
-            leftover: None,
-        }
+        Self { kind, ..Self::default() }
     }
 
     /// The stall is the cause, even if the stop has led to another error.

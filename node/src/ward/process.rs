@@ -150,8 +150,7 @@ pub(crate) async fn run(
     let Begun { program, process: (mut child, group, _way_out), socket, is_ready } = begun;
     let failure = FailureReport { program: &program, incarnation: &incarnation };
     incarnation.set_program_group(group.id().as_raw());
-    let source =
-        Source { ward: &incarnation.ward, incarnation: incarnation.number, copy: incarnation.copy() };
+    let source = incarnation.source(incarnation.copy());
     let mut output = output::read_both(&mut child, source, &tail);
     if !program.notify && program.probe.is_none() {
         incarnation.report_ready();
@@ -395,6 +394,10 @@ impl FailureReport<'_> {
         error.of_program(&format!("{} ({})", self.incarnation.ward, self.program.name()), output.lines)
     }
 
+    fn program_ended(&self, status: String, output: LastWords) -> Error {
+        self.with_output(NodeError::ProgramEnded { program: self.program.name(), status }.into(), output)
+    }
+
     /// The error of a program that has stalled, with what it is doing.
     async fn stalled(&self, tail: &Tail, source: Source<'_>, grace: Duration) -> Option<Error> {
         let (group, output) = (self.incarnation.program_group()?, tail.last_words(source));
@@ -419,9 +422,8 @@ impl FailureReport<'_> {
         let used_up = memory.map(|it| format!(", because {} were used up", it.whole())).unwrap_or_default();
         let status = format!("{status}: the kernel has killed it for lack of memory (OOM){used_up}");
 
-        let error = NodeError::ProgramEnded { program: self.program.name(), status };
         let ended = Ended { is_out_of_memory: true, ..Ended::new(v1::ExitKind::Failed) };
-        ended.with_error(self.with_output(error.into(), output))
+        ended.with_error(self.program_ended(status, output))
     }
 
     pub(crate) fn classify_exit(
@@ -429,19 +431,18 @@ impl FailureReport<'_> {
         status: io::Result<ExitStatus>,
         output: impl FnOnce() -> LastWords,
     ) -> Ended {
-        let (program, status) = match status {
+        let status = match status {
             Ok(status) if self.program.ended_well(status) => return Ended::new(v1::ExitKind::Done),
             Ok(status) if self.is_kill_by_kernel(status) => return self.out_of_memory(status, output()),
             Ok(status) => match StartError::behind_exit(self.program, status.code()) {
                 Some(error) => return self.start_failed(error),
-                None => (self.program.name(), status.to_string()),
+                None => status.to_string(),
             },
-            Err(error) => (self.program.name(), error.to_string()),
+            Err(error) => error.to_string(),
         };
         let output = output();
         let why = output.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-        let error = NodeError::ProgramEnded { program, status: format!("{status}{why}") };
-        Ended::new(v1::ExitKind::Failed).with_error(self.with_output(error.into(), output))
+        Ended::new(v1::ExitKind::Failed).with_error(self.program_ended(format!("{status}{why}"), output))
     }
 
     /// Like [`classify_exit`](Self::classify_exit), and tells if a daemon had to be killed.
@@ -455,11 +456,8 @@ impl FailureReport<'_> {
             return self.classify_exit(status, output);
         };
         let status = status.map_or_else(|error| error.to_string(), |status| status.to_string());
-        let error = NodeError::ProgramEnded {
-            program: self.program.name(),
-            status: format!("{status}, and {killed}"),
-        };
-        Ended::new(v1::ExitKind::Failed).with_error(self.with_output(error.into(), output()))
+        let error = self.program_ended(format!("{status}, and {killed}"), output());
+        Ended::new(v1::ExitKind::Failed).with_error(error)
     }
 
     /// A permanent program has put itself in the background.
@@ -472,7 +470,6 @@ impl FailureReport<'_> {
 
     fn failed_stop(&self, status: ExitStatus, output: LastWords) -> Error {
         let why = output.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-        let status = format!("{status} when it was told to stop{why}");
-        self.with_output(NodeError::ProgramEnded { program: self.program.name(), status }.into(), output)
+        self.program_ended(format!("{status} when it was told to stop{why}"), output)
     }
 }

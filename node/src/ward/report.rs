@@ -20,11 +20,7 @@ impl WardTable {
             let Some(program) = hosted.ward.program() else { continue };
             let recycle = program.serve.as_ref().and_then(|serve| serve.recycle.memory);
             let Some(limit) = program.max_memory.into_iter().chain(recycle).min() else { continue };
-            let groups = match hosted.pool() {
-                Some(pool) => pool.copies.groups(),
-                None => Vec::from_iter(hosted.process_group()),
-            };
-            limits.extend(groups.into_iter().map(|group| (group, limit)));
+            limits.extend(hosted.process_groups().into_iter().map(|group| (group, limit)));
         }
         limits
     }
@@ -58,11 +54,7 @@ impl WardTable {
     pub(crate) fn process_groups(&self) -> Vec<(i32, Arc<str>)> {
         let mut all = Vec::new();
         for hosted in &self.wards {
-            let groups = match hosted.pool() {
-                Some(pool) => pool.copies.groups(),
-                None => Vec::from_iter(hosted.process_group()),
-            };
-            all.extend(groups.into_iter().map(|group| (group, hosted.ward.name.clone())));
+            all.extend(hosted.process_groups().into_iter().map(|group| (group, hosted.ward.name.clone())));
         }
         all
     }

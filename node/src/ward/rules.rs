@@ -64,26 +64,30 @@ impl Default for DeployRules {
     }
 }
 
+impl Default for Rules {
+    fn default() -> Self {
+        Self {
+            after: Vec::new(),
+            waits_without_limit: false,
+            quarantine_retry: true,
+            max_failure_rate: MAX_FAILURE_RATE,
+            replace_failing: true,
+            replace_frozen: true,
+            safe: Vec::new(),
+            idempotent: Vec::new(),
+            once: Vec::new(),
+            hosts: Vec::new(),
+            sticky: false,
+            deploy: DeployRules::default(),
+            release_with: None,
+        }
+    }
+}
+
 impl Rules {
     /// The default, which all wards that have it share.
     pub(crate) fn shared() -> Arc<Self> {
-        static DEFAULT: LazyLock<Arc<Rules>> = LazyLock::new(|| {
-            Arc::new(Rules {
-                after: Vec::new(),
-                waits_without_limit: false,
-                quarantine_retry: true,
-                max_failure_rate: MAX_FAILURE_RATE,
-                replace_failing: true,
-                replace_frozen: true,
-                safe: Vec::new(),
-                idempotent: Vec::new(),
-                once: Vec::new(),
-                hosts: Vec::new(),
-                sticky: false,
-                deploy: DeployRules::default(),
-                release_with: None,
-            })
-        });
+        static DEFAULT: LazyLock<Arc<Rules>> = LazyLock::new(Arc::default);
         DEFAULT.clone()
     }
 

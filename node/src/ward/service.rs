@@ -160,6 +160,7 @@ pub(crate) struct Route {
 }
 
 /// What all incarnations of a service ward share.
+#[derive(Default)]
 pub(crate) struct ServiceRecord {
     /// If there is one, an incarnation does not repeat the calls of those before it.
     pub(crate) reply_cache: Option<Arc<ReplyCache>>,
@@ -229,14 +230,8 @@ impl Route {
         let reply_cache = dedupe.map(|limits| ReplyCache::new(limits, names, methods)).transpose()?;
         let record = ServiceRecord {
             reply_cache,
-            detached: OnceLock::new(),
             methods: ArcSwap::from_pointee(methods.clone()),
-            fenced: AtomicU64::new(0),
-            results: Mutex::default(),
-            rules: ArcSwap::new(Rules::shared()),
-            idle_patterns: Mutex::default(),
-            is_intercepted: AtomicBool::new(false),
-            interceptor: Mutex::default(),
+            ..ServiceRecord::default()
         };
         let allow = AllowList::new(&service.allow).map_err(|why| format!("allow: {why}"))?;
         let methods =
@@ -340,11 +335,10 @@ impl Live {
     }
 }
 
-/// Runs one incarnation until it crashes or is stopped. `isolated`: each call runs in a task of its own.
+/// Runs one incarnation until it crashes or is stopped.
 pub(crate) async fn run(
     factory: ServiceFactory,
     description: Arc<ServiceDescription>,
-    isolated: bool,
     route: Arc<Route>,
     incarnation: Arc<Incarnation>,
     mut stop: StopSignal,
@@ -366,8 +360,7 @@ pub(crate) async fn run(
             };
         }
     };
-    let handler = if isolated { Handler::Isolated } else { Handler::Inline };
-    let follow_limits = open_route(description, route.clone(), incarnation.clone(), service, handler);
+    let follow_limits = open_route(description, route.clone(), incarnation.clone(), service, None);
     incarnation.report_ready();
     let end = tokio::select! {
         panicked = incarnation.crashed() => Err(panicked),
@@ -398,24 +391,16 @@ pub(crate) async fn run(
     }
 }
 
-/// Where the calls of a ward run.
-pub(crate) enum Handler {
-    Inline,
-    /// Each in a task of its own.
-    Isolated,
-    Program(Arc<Copies>),
-}
-
-/// Leads the calls of a route to `service` from now on. The future applies changes of the supervisor's limits.
+/// Leads the calls of a route to `service` from now on. A program has `copies`. The future applies changes of the supervisor's
+/// limits.
 pub(crate) fn open_route(
     description: Arc<ServiceDescription>,
     route: Arc<Route>,
     incarnation: Arc<Incarnation>,
     service: BoxedService,
-    handler: Handler,
+    copies: Option<Arc<Copies>>,
 ) -> impl Future<Output = Infallible> {
-    let isolated = matches!(handler, Handler::Isolated);
-    let copies = if let Handler::Program(copies) = handler { Some(copies) } else { None };
+    let isolated = copies.is_none() && incarnation.heart.stall_timeout().is_some();
     let (ward, mut configured) = (route.ward.clone(), incarnation.home.limits.follow());
     let go_live = move |limits: Option<&v1::ServiceLimits>| {
         if let Some(limits) = limits {

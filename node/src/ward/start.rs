@@ -64,9 +64,8 @@ impl WardTable {
             Work::Service(factory, service) => {
                 // Every service ward has a route.
                 let Some(route) = hosted.more().route.clone() else { return Ok(()) };
-                let isolated = stall_timeout.is_some();
                 self.run(&incarnation, |stop| {
-                    service::run((*factory).clone(), service, isolated, route, incarnation.clone(), stop)
+                    service::run((*factory).clone(), service, route, incarnation.clone(), stop)
                 });
             }
             Work::Process(program, _) if program.serve.is_some() => {

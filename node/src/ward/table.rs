@@ -9,16 +9,14 @@ use std::{
     time::Duration,
 };
 
-use tokio::{runtime::Handle, sync::mpsc::UnboundedReceiver, task::JoinSet};
+use tokio::{sync::mpsc::UnboundedReceiver, task::JoinSet};
 use wardkeep_process::{Tail, state_dir::StateDir};
 use wardkeep_proto::{Error, v1};
-use wardkeep_server::error_buffer::ErrorBuffer;
 use wardkeep_steward::GroupSpec;
 
 use crate::{
     error::NodeError,
     kept::Kept,
-    overload::ConfiguredLimits,
     serving::{Offer, Order},
     ward::{Ended, Home, HostedWard, Incarnation, Route, Ward, WardEvent, Work, rules},
 };
@@ -59,12 +57,9 @@ pub(crate) struct WardTable {
 
 impl WardTable {
     pub(crate) fn new(
-        node: Arc<str>,
-        runtime: Handle,
+        home: Arc<Home>,
+        events: UnboundedReceiver<WardEvent>,
         wards: Vec<(Ward, Option<Arc<Route>>)>,
-        error_buffer: ErrorBuffer,
-        limits: Arc<ConfiguredLimits>,
-        observes: bool,
     ) -> Self {
         let mut specs = HashMap::new();
         let hosted = |(slot, (mut ward, route)): (u32, (Ward, Option<Arc<Route>>))| {
@@ -75,7 +70,6 @@ impl WardTable {
         let next_slot = u32::try_from(wards.len()).unwrap_or(u32::MAX);
         let mut by_name: Vec<_> = (0..next_slot).collect();
         by_name.sort_unstable_by_key(|slot: &u32| &wards[*slot as usize].ward.name);
-        let (home, events) = Home::new(node, runtime, error_buffer, limits, observes);
         Self {
             home,
             state: StateDir::default(),
@@ -130,11 +124,7 @@ impl WardTable {
     /// The tails that have lines for the disk.
     pub(crate) fn unwritten_output(&self) -> Vec<Arc<Tail>> {
         let wards = self.output_dir.iter().flat_map(|_| &self.wards);
-        wards
-            .filter_map(|hosted| hosted.more.as_ref()?.tail.as_ref())
-            .filter(|tail| tail.has_unwritten())
-            .cloned()
-            .collect()
+        wards.filter_map(HostedWard::tail).filter(|tail| tail.has_unwritten()).cloned().collect()
     }
 
     /// Replaces the description of a ward. A changed program takes effect with the next incarnation,
@@ -142,8 +132,7 @@ impl WardTable {
     pub(crate) fn describe(&mut self, slot: u32, mut ward: Ward, route: Option<Arc<Route>>, outdated: bool) {
         self.home.guard.outdate();
         let Some(hosted) = self.at_mut(slot) else { return };
-        let tail = hosted.more.as_ref().and_then(|more| more.tail.as_ref());
-        if let (Some(tail), Work::Process(program, _)) = (tail, &ward.work) {
+        if let (Some(tail), Work::Process(program, _)) = (hosted.tail(), &ward.work) {
             tail.limit(program.output);
         }
         hosted.outdated |= outdated && (hosted.control.is_some() || hosted.quarantined);
@@ -213,9 +202,7 @@ impl WardTable {
 
     /// All wards with their routes.
     pub(crate) fn routes(&self) -> impl Iterator<Item = (&Ward, Option<&Arc<Route>>)> + Clone {
-        self.wards
-            .iter()
-            .map(|hosted| (&hosted.ward, hosted.more.as_ref().and_then(|more| more.route.as_ref())))
+        self.wards.iter().map(|hosted| (&hosted.ward, hosted.route()))
     }
 
     /// All slots, each before those of the wards that it starts after.
@@ -276,7 +263,7 @@ impl WardTable {
 
     /// The latest output of a ward's program; `None` if it is not a process ward.
     pub(crate) fn output(&self, slot: u32) -> Option<&Arc<Tail>> {
-        self.at(slot)?.more.as_ref()?.tail.as_ref()
+        self.at(slot)?.tail()
     }
 
     pub(crate) fn runs_programs(&self) -> bool {

@@ -209,7 +209,7 @@ impl Endpoint {
 
 impl Copies {
     fn moment(&self, elapsed: Duration) -> Now {
-        Now { instant: self.origin + elapsed, elapsed }
+        Now { instant: self.origin.0 + elapsed, elapsed }
     }
 
     /// Whether a hedge finds a free worker at another copy than its request's, and so many `workers` are free in all.

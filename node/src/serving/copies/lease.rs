@@ -56,7 +56,7 @@ impl Lease {
         are_all_busy: bool,
         delay: Duration,
     ) -> Self {
-        let begun = copies.origin + call.sent;
+        let begun = copies.origin.0 + call.sent;
         let deadline = left.map(|left| begun + left);
         let session = call.affinity.and_then(Affinity::session);
         let mut state = endpoint.state();
@@ -178,7 +178,7 @@ impl Drop for Lease {
         if state.occupancy.has_sessions {
             self.copies.worker_freed.notify_waiters();
         }
-        state.finished_at = Some(self.copies.origin + state.occupancy.finished_at());
+        state.finished_at = Some(self.copies.origin.0 + state.occupancy.finished_at());
         match self.departure {
             Departure::Answered => {
                 state.has_answered = true;

@@ -96,17 +96,8 @@ impl Pool {
 
         match spare_ms {
             Some(time) => self.keep_spare(member, None, Duration::from_millis(time)),
-            None => {
-                self.members.push(member);
-                if is_leaving {
-                    self.retire(
-                        self.members.len() - 1,
-                        self.run.spec.grace,
-                        self.run.time_for_last_calls(),
-                        false,
-                    );
-                }
-            }
+            None if is_leaving => self.dismiss(member, self.run.spec.grace, self.run.time_for_last_calls()),
+            None => self.members.push(member),
         }
     }
 }

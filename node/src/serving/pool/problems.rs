@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
 use wardkeep_proto::Error;
 use wardkeep_transport::upstream::PROBE_IS_REDIRECTED;
 
-use crate::serving::{copies::Endpoint, health::Failure, upstream::Fault};
+use super::{Pool, Trial};
+use crate::serving::{copies::Endpoint, health::Failure, plan::Stage, upstream::Fault};
 
 /// How long operators see a problem that was over at once.
 pub(super) const SHOWN_FOR: Duration = Duration::from_secs(60);
@@ -23,26 +23,6 @@ const NOTICE_AFTER: Duration = Duration::from_secs(5);
 /// How long a start may take before it is a problem, if the ward has no start timeout.
 pub(crate) const SLOW_START: Duration = Duration::from_secs(60);
 
-/// What a pool knows.
-pub(super) struct Facts<'a> {
-    pub(super) wanted: usize,
-    pub(super) starting: Vec<&'a Endpoint>,
-    pub(super) ready: Vec<&'a Endpoint>,
-    /// That of a deploy, until it is ready. If it fails, the deploy says so.
-    pub(super) candidate: Option<&'a Endpoint>,
-    pub(super) slow_start: Duration,
-    /// What the engine says is wrong.
-    pub(super) of_containers: Option<String>,
-    /// Why the latest copy has not become ready.
-    pub(super) failed_start: Option<&'a str>,
-    /// Why the next copy does not start yet.
-    pub(super) waits_for: Option<&'a str>,
-    /// What the results of the copies say.
-    pub(super) worse: Option<&'a str>,
-    /// See [`SHOWN_FOR`].
-    pub(super) incident: Option<&'a (String, Instant)>,
-}
-
 pub(super) struct Wording {
     /// How many copies count as ready.
     pub(super) ready: usize,
@@ -55,41 +35,54 @@ pub(super) struct Wording {
     pub(super) status: String,
 }
 
-pub(super) fn describe(facts: &Facts<'_>) -> Wording {
+pub(super) fn describe(pool: &Pool) -> Wording {
+    let of =
+        |stage| Vec::from_iter(pool.members.iter().filter(|it| it.stage == stage).map(|it| &*it.endpoint));
+    let starting = of(Stage::Starting);
+    let in_service = of(Stage::Ready);
+    let slow_start = pool.run.spec.start_timeout.unwrap_or(SLOW_START);
+    let pause = pool.room.stops_first.as_deref().or(pool.waits_for.as_deref());
+
     let is_well = |endpoint: &&&Endpoint| {
         let is_out = |it: &Failure| it.fault != Fault::Silent && it.since.elapsed() > SHOWN_AFTER;
         let health = &endpoint.state().health;
         !health.failed_checks().is_some_and(is_out) && !health.is_doubted()
     };
-    let (ready, wanted) = (facts.ready.iter().filter(is_well).count(), facts.wanted);
+    let (ready, wanted) = (in_service.iter().filter(is_well).count(), pool.outlook.wanted);
     // What a container does while somebody stops it is no problem.
     let stays = |endpoint: &&&Endpoint| !endpoint.state().health.is_stopping();
-    let failed = facts.failed_start.map(|why| (why.to_owned(), true));
-    let at_start = failed
-        .or_else(|| facts.starting.iter().filter(stays).find_map(|it| wrong_at_start(it, facts.slow_start)));
+    let failed = pool.failed_start.clone().map(|why| (why, true));
+    let at_start =
+        failed.or_else(|| starting.iter().filter(stays).find_map(|it| wrong_at_start(it, slow_start)));
     let is_hopeless = at_start.as_ref().is_some_and(|(_, is_hopeless)| *is_hopeless);
-    let problem = facts
-        .of_containers
+    let problem = pool
+        .outlook
+        .problem
         .clone()
         .or(at_start.map(|(why, _)| why))
-        .or_else(|| facts.ready.iter().filter(stays).find_map(|it| wrong_in_service(it)))
-        .or_else(|| facts.ready.iter().filter(stays).find_map(|it| recent_fault(it)))
-        .or_else(|| facts.worse.map(str::to_owned))
-        .or_else(|| Some(facts.incident.filter(|(_, at)| at.elapsed() < SHOWN_FOR)?.0.clone()));
-    let waits_for =
-        facts.starting.iter().find_map(|it| Some(it.state().health.failed_checks()?.fault.clone()));
+        .or_else(|| in_service.iter().filter(stays).find_map(|it| wrong_in_service(it)))
+        .or_else(|| in_service.iter().filter(stays).find_map(|it| recent_fault(it)))
+        .or_else(|| pool.worse.clone())
+        .or_else(|| Some(pool.incident.as_ref().filter(|(_, at)| at.elapsed() < SHOWN_FOR)?.0.clone()));
+    let waits_for = starting.iter().find_map(|it| Some(it.state().health.failed_checks()?.fault.clone()));
     let status = match waits_for.filter(|_| problem.is_none()) {
         Some(Fault::NotListening(_)) => {
             format!("{ready} of {wanted} copies ready; a new one does not listen yet")
         }
         Some(fault) => format!("{ready} of {wanted} copies ready; a new one {fault}"),
-        None if ready == 0 && facts.waits_for.is_some() => facts.waits_for.unwrap_or_default().to_owned(),
-        None if wanted <= 1 => facts.ready.first().map(|it| it.state().status.clone()).unwrap_or_default(),
+        None if ready == 0
+            && let Some(why) = pause =>
+        {
+            why.to_owned()
+        }
+        None if wanted <= 1 => in_service.first().map(|it| it.state().status.clone()).unwrap_or_default(),
         None => format!("{ready} of {wanted} copies ready"),
     };
-    let mut new = facts.starting.iter().chain(&facts.candidate).filter(stays);
-    let notice = new.find_map(|it| waits_at_start(it)).or(facts.waits_for.map(str::to_owned)).or_else(|| {
-        let mut upstreams = facts.ready.iter().filter_map(|it| it.upstream.http.as_ref());
+    // If a candidate fails, its deploy says so.
+    let candidate = pool.trial.as_ref().and_then(Trial::starting_candidate);
+    let mut new = starting.iter().chain(&candidate).filter(stays);
+    let notice = new.find_map(|it| waits_at_start(it)).or(pause.map(str::to_owned)).or_else(|| {
+        let mut upstreams = in_service.iter().filter_map(|it| it.upstream.http.as_ref());
         upstreams.any(|it| it.is_probe_redirected()).then(|| format!("it {PROBE_IS_REDIRECTED}"))
     });
     Wording { ready, problem, notice, is_hopeless, status }

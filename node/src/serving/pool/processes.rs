@@ -8,7 +8,7 @@ use wardkeep_process::Protocol;
 use wardkeep_proto::v1;
 
 use super::{
-    LOOK_INTERVAL, Member, Pool,
+    LOOK_INTERVAL, Member, Pool, event,
     kind::{Kind, Outlook},
 };
 use crate::serving::{
@@ -135,7 +135,7 @@ impl Pool {
             let text = format!(
                 "{endpoint} neither answers nor uses the processor; it is replaced, and may finish its calls"
             );
-            self.report(Some(v1::CopyExit { copy: endpoint.number, text, ..Default::default() }));
+            self.report(Some(event(endpoint.number, text)));
         }
     }
 

@@ -4,33 +4,18 @@ use wardkeep_proto::v1;
 use wardkeep_server::secrets;
 
 use super::{
-    Member, Pool, SLOW_START, Trial,
-    problems::{self, Facts, Wording},
+    Member, Pool, event,
+    problems::{self, Wording},
 };
 use crate::{serving::plan::Stage, ward::WardEvent};
 
 impl Pool {
     /// Tells the table of wards about the copies, if there is news.
     pub(super) fn report(&mut self, exit: Option<v1::CopyExit>) {
-        let of = |stage| {
-            Vec::from_iter(self.members.iter().filter(|it| it.stage == stage).map(|it| &*it.endpoint))
-        };
-        let facts = Facts {
-            wanted: self.outlook.wanted,
-            starting: of(Stage::Starting),
-            ready: of(Stage::Ready),
-            candidate: self.trial.as_ref().and_then(Trial::starting_candidate),
-            slow_start: self.run.spec.start_timeout.unwrap_or(SLOW_START),
-            of_containers: self.outlook.problem.clone(),
-            failed_start: self.failed_start.as_deref(),
-            waits_for: self.room.stops_first.as_deref().or(self.waits_for.as_deref()),
-            worse: self.worse.as_deref(),
-            incident: self.incident.as_ref(),
-        };
-        let Wording { ready, problem, notice, is_hopeless, status } = problems::describe(&facts);
+        let Wording { ready, problem, notice, is_hopeless, status } = problems::describe(self);
         let to_replace = self.to_replace.filter(|_| self.is_up()).map_or(0, |(copy, _)| copy);
         let copies = v1::Copies {
-            wanted: facts.wanted as u32,
+            wanted: self.outlook.wanted as u32,
             ready: ready as u32,
             problem: problem
                 .or_else(|| self.open_port())
@@ -44,7 +29,7 @@ impl Pool {
             releases: None,
             keep_failing: self.copies_keep_failing(),
             containers: self.outlook.report.clone(),
-            processes: facts.ready.iter().map(|endpoint| endpoint.process("")).collect(),
+            processes: self.ready().map(|it| it.endpoint.process("")).collect(),
             other_processes: self.other_processes(),
             no_room: self.no_room_for_second_copy().unwrap_or_default(),
             replaced: self.reported.replaced + u64::from(exit.is_some()),
@@ -60,24 +45,20 @@ impl Pool {
             tracing::info!(ward = %self.run.incarnation.ward, "{}", wardkeep_proto::text::clean(&copies.notice));
         }
         if copies != self.reported || exit.is_some() {
-            self.reported = copies.clone();
-            self.tell(WardEvent::Copies {
-                slot: self.run.incarnation.slot,
-                copies: Box::new(copies),
-                exit: exit.map(Box::new),
-            });
+            self.reported = copies;
+            self.send_report(exit);
         }
     }
 
     /// Tells operators about something that does not count as the replacement of a copy.
     pub(super) fn report_event(&self, event: v1::CopyExit) {
         tracing::warn!(ward = %self.run.incarnation.ward, "{}", wardkeep_proto::text::clean(&event.text));
-        let exit = Some(Box::new(event));
-        self.tell(WardEvent::Copies {
-            slot: self.run.incarnation.slot,
-            copies: Box::new(self.reported.clone()),
-            exit,
-        });
+        self.send_report(Some(event));
+    }
+
+    fn send_report(&self, exit: Option<v1::CopyExit>) {
+        let copies = Box::new(self.reported.clone());
+        self.tell(WardEvent::Copies { slot: self.run.incarnation.slot, copies, exit: exit.map(Box::new) });
     }
 
     /// With `--observe`: makes one event for each copy that would have been replaced.
@@ -87,7 +68,7 @@ impl Pool {
             let Some(why) = member.endpoint.state().would_be_replaced.clone() else { continue };
             member.is_reported_as_kept = true;
             let text = format!("{} would have been replaced without --observe: it {why}", member.endpoint);
-            news.push(v1::CopyExit { copy: member.endpoint.number, text, ..Default::default() });
+            news.push(event(member.endpoint.number, text));
         }
 
         for event in news {

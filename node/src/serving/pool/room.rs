@@ -7,9 +7,8 @@ use wardkeep_process::{
     machine::{Machine, Memory, Reservation},
     oom_score,
 };
-use wardkeep_proto::v1;
 
-use super::{Member, Pool, Progress};
+use super::{Member, Pool, Progress, event};
 use crate::serving::{
     plan::{self, Stage, Step, WithoutRoom},
     size::NEW_FOR,
@@ -154,15 +153,11 @@ impl Pool {
     fn note_stop_first(&mut self, index: usize, shortage: &Shortage) {
         let what = format!("is stopped before the next one starts, for lack of memory: {shortage}");
         let endpoint = &self.members[index].endpoint;
-        self.report_event(v1::CopyExit {
-            copy: endpoint.number,
-            text: format!("{endpoint} {what}"),
-            ..Default::default()
-        });
+        self.report_event(event(endpoint.number, format!("{endpoint} {what}")));
         self.room.stops_first.get_or_insert(format!("each copy {what}"));
     }
 
-    /// See [`v1::Copies::no_room`].
+    /// See [`wardkeep_proto::v1::Copies::no_room`].
     pub(super) fn no_room_for_second_copy(&self) -> Option<String> {
         let [only] = &self.members[..] else { return None };
         let is_needed = self.run.serve.copies == 1 && !self.run.is_exclusive() && self.spares.is_empty();
@@ -242,7 +237,7 @@ impl Pool {
             self.machine().memory(Duration::ZERO).map_or_else(|| "the memory".to_owned(), |it| it.whole());
         let why =
             format!("{newest} was new, and did not fit into {whole}: the kernel has killed a process (OOM)");
-        self.report_event(v1::CopyExit { copy: newest.number, text: why.clone(), ..Default::default() });
+        self.report_event(event(newest.number, why.clone()));
 
         // What was free for each of those that run beside a full set of copies. A tenth more, because that varies.
         let on_trial = self.trial_members().count() as u64;

@@ -75,7 +75,6 @@ impl Pool {
     fn retire_spare(&mut self, index: usize) {
         let Spare { member, list, .. } = self.spares.remove(index);
         list.iter().for_each(|list| list.set(None));
-        self.members.push(member);
-        self.retire(self.members.len() - 1, self.run.spec.grace, self.run.time_for_last_calls(), false);
+        self.dismiss(member, self.run.spec.grace, self.run.time_for_last_calls());
     }
 }

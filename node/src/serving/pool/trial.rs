@@ -227,8 +227,7 @@ impl Pool {
             return;
         };
         copies.set(None);
-        self.members.push(member);
-        self.retire(self.members.len() - 1, self.run.spec.grace, self.run.spec.grace, false);
+        self.dismiss(member, self.run.spec.grace, self.run.spec.grace);
     }
 
     /// Replaces the copies that have another release, one by one. A candidate of this one is the first new copy, unless
@@ -280,10 +279,9 @@ impl Pool {
         progress.send_replace(end);
         if let Some((member, copies)) = candidate {
             copies.set(None);
-            self.members.push(member);
             let patience =
                 if self.phase == Phase::Down { run.spec.grace } else { LAST_CALLS.max(run.spec.grace) };
-            self.retire(self.members.len() - 1, run.spec.grace, patience, false);
+            self.dismiss(member, run.spec.grace, patience);
         }
     }
 

@@ -4,14 +4,11 @@ use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
 use tokio::time::Instant;
-use wardkeep_process::{
-    Source,
-    containers::{Change, Container, Role, State},
-};
+use wardkeep_process::containers::{Change, Container, Role, State};
 use wardkeep_proto::v1;
 
 use super::{Containers, LAST_CALLS, Member, Outcome, Pool, Progress};
-use crate::serving::{copies::Endpoint, plan::Stage};
+use crate::serving::{copies::Endpoint, plan::Stage, pool::event};
 
 /// Between two restarts of a container.
 const PAUSES: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(600);
@@ -74,14 +71,10 @@ impl Containers {
         let neighbour = self.own().find(|it| it.id == id).and_then(|it| it.needs_restart_after.as_ref());
         if let Some(neighbour) = neighbour {
             let text = format!("{endpoint} is restarted, because {neighbour} has been");
-            pool.report(Some(v1::CopyExit { copy: endpoint.number, text, ..Default::default() }));
+            pool.report(Some(event(endpoint.number, text)));
         }
         if let Some((what, container)) = trouble.zip(endpoint.container()) {
-            let source = Source {
-                ward: &run.incarnation.ward,
-                incarnation: run.incarnation.number,
-                copy: endpoint.number,
-            };
+            let source = run.incarnation.source(endpoint.number);
             let ended =
                 run.not_serving(format!("container {}", container.name), what, run.tail.last_words(source));
             let exit = v1::CopyExit { copy: endpoint.number, ..Default::default() };
