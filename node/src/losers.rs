@@ -22,7 +22,7 @@ const REST: u32 = 10;
 /// `status` names a replica whose losers have run on for this long without an answer.
 const SHOWN_AFTER: Duration = Duration::from_secs(10);
 /// What is known ends this long after the last loser. The results of a ward are kept a little longer.
-const MEMORY: Duration = Duration::from_secs(600);
+const MEMORY: Duration = Duration::from_mins(10);
 
 /// The losers of one process, or of one incarnation of Rust code.
 #[derive(Debug, Default)]

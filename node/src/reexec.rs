@@ -66,7 +66,7 @@ pub(crate) struct Handover {
 impl Handover {
     /// What the previous image has passed on.
     pub(crate) fn inherited() -> Self {
-        std::env::var(HELD_VARIABLE).map(|text| Self::read(&text, std::process::id())).unwrap_or_default()
+        std::env::var(HELD_VARIABLE).map_or_default(|text| Self::read(&text, std::process::id()))
     }
 
     /// The value of [`HELD_VARIABLE`]: the PID, then `/=name` for each ward that an operator stopped and `/!name` for

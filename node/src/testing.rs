@@ -60,7 +60,7 @@ use crate::{
 pub use crate::control::hooks::Flaw;
 
 /// Longest time that [`TestNode`] waits for something, by the test's clock.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
+const WAIT_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// The context of a ward that has no node, for tests of a single worker. It records what the worker does.
 #[derive(Debug)]
@@ -101,7 +101,7 @@ impl TestContext {
 
     /// The status that the worker has set.
     pub fn status(&self) -> String {
-        self.incarnation.status().map(|status| status.clone()).unwrap_or_default()
+        self.incarnation.status().map_or_default(|status| status.clone())
     }
 
     /// The errors that the worker has reported since the last call. They include units of work that were

@@ -315,7 +315,7 @@ impl ControlLoop {
         self.last_disconnect.clear();
         self.report_interval = wire::to_duration(welcome.pulse_interval)
             .unwrap_or(Duration::from_millis(500))
-            .clamp(Duration::from_millis(20), Duration::from_secs(60));
+            .clamp(Duration::from_millis(20), Duration::from_mins(1));
         self.next_report = self.now();
         tracing::info!(node = %self.name(), epoch = welcome.epoch, "connected to the supervisor");
         self.publish();

@@ -85,7 +85,7 @@ impl ControlLoop {
             // They follow the welcome. The Hello has no room for them.
             ward.results = None;
             ward.dependencies = None;
-            let name = ward.spec.as_ref().map(|spec| spec.name.as_str()).unwrap_or_default();
+            let name = ward.spec.as_ref().map_or_default(|spec| spec.name.as_str());
             // The node's own steward is about to restart it. The supervisor must not count this restart again.
             if self.setup.leadership.will_restart(name) {
                 ward.set_state(v1::WardState::Backoff);

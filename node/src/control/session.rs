@@ -2,7 +2,6 @@
 //! ends. It passes messages on without interpreting them.
 
 use std::{
-    convert::Infallible,
     mem,
     sync::{
         Arc, OnceLock,
@@ -141,7 +140,7 @@ impl Supervisor {
 
     /// Host and port of the first address.
     pub(crate) fn address(&self) -> &str {
-        self.addresses.first().authority().map(|authority| authority.as_str()).unwrap_or_default()
+        self.addresses.first().authority().map_or_default(|authority| authority.as_str())
     }
 
     /// Also returns the number of bytes that have arrived on the connection.
@@ -259,7 +258,7 @@ async fn attend(
     events: &mpsc::Sender<SessionEvent>,
     patience: Duration,
     welcomed: &mut bool,
-) -> Result<Infallible, End> {
+) -> Result<!, End> {
     let uri = &supervisor.addresses;
     let connected = timeout(patience, supervisor.connect()).await.map_err(|_| End::Silent(patience))?;
     let (channel, received) =
@@ -292,7 +291,7 @@ async fn attend(
     };
     tokio::select! {
         ended = session => ended,
-        Some(never) = renewing => match never {},
+        Some(never) = renewing => never,
         time = silence(&received, patience) => Err(End::Silent(time)),
         () = left => Err(End::Other("the node dropped the session".to_owned())),
     }

@@ -31,7 +31,7 @@ impl Symbols {
 }
 
 /// Debug information is dropped if it has not been used for this long, because it takes tens of megabytes.
-const SYMBOLS_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+const SYMBOLS_IDLE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A message, and where it goes once it has its names.
 type Task = (v1::ErrorRecords, oneshot::Sender<v1::ErrorRecords>);

@@ -75,7 +75,7 @@ impl ControlLoop {
             return passing("another change is in progress; try again when that is done");
         }
         // The successor reads the file, and takes its wards for those that run.
-        let changes = file.map(|file| self.changes_to(file)).unwrap_or_default();
+        let changes = file.map_or_default(|file| self.changes_to(file));
         if let Some(change) = changes.iter().find(|it| it.effect() == v1::ConfigEffect::Refused) {
             let v1::ConfigChange { key, note, .. } = change;
             return Some(Obstacle::Lasting(format!(

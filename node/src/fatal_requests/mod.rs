@@ -39,7 +39,7 @@ const HEADER: usize = 5;
 
 /// If the supervisor says nothing for so long, blocked requests are accepted again. It blocks them no longer, and might
 /// be gone.
-const BLOCKED_ALONE: Duration = Duration::from_secs(10 * 60);
+const BLOCKED_ALONE: Duration = Duration::from_mins(10);
 
 /// So much of a request tells it from others, in bytes. Hashing all of a long one would take too much time.
 const ENOUGH: usize = 64 * 1024;

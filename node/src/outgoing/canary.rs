@@ -15,7 +15,7 @@ use wardkeep_proto::{
 use wardkeep_server::wire::MOST_DEPENDENCIES;
 
 /// Counts are reported for so long after their last change. The supervisor keeps what it has seen.
-const KEPT_FOR: Duration = Duration::from_secs(600);
+const KEPT_FOR: Duration = Duration::from_mins(10);
 
 /// The length of a deploy's ID.
 const ID_BYTES: usize = 36;

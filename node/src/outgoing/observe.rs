@@ -184,7 +184,7 @@ impl Call {
             ended: Instant::now(),
             is_fault,
             has_failed: outcome != Some(Outcome::Answered),
-            error_id: error.map(|error| error.id().to_owned()).unwrap_or_default(),
+            error_id: error.map_or_default(|error| error.id().to_owned()),
             ids: RequestIds { request: self.request_id, trace: trace.map(str::to_owned) },
             is_used: false,
         });

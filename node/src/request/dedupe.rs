@@ -11,7 +11,6 @@
 //! call.
 
 use std::{
-    convert::Infallible,
     future::{pending, ready},
     hash::BuildHasher as _,
     sync::{
@@ -50,7 +49,7 @@ use crate::{
 const CANCELLED_RUN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a detached run goes on without callers.
-const LINGER: Duration = Duration::from_secs(600);
+const LINGER: Duration = Duration::from_mins(10);
 
 /// What a caller asks for with the header [`headers::DETACHED`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -261,7 +260,7 @@ impl RunningCall {
         let work = self.work(call, first.layered.as_deref(), request);
         tokio::select! {
             () = work => {}
-            never = run.ends_alone() => match never {},
+            never = run.ends_alone() => never,
         }
     }
 
@@ -349,7 +348,7 @@ impl Drop for DedupeWait {
 
 impl SharedRun {
     /// Cancels a detached run that has had no caller for too long. Never completes.
-    async fn ends_alone(&self) -> Infallible {
+    async fn ends_alone(&self) -> ! {
         let Some(alone) = &self.alone else { pending::<!>().await };
         let mut alone = alone.subscribe();
         loop {

@@ -17,7 +17,7 @@ const ENOUGH_CALLS: u64 = 10;
 const BURST: f64 = 1.25;
 
 /// What has lasted this long is the new normal. Otherwise a release that does more work would be slow for ever.
-const ACCEPTED_AFTER: Duration = Duration::from_secs(30 * 60);
+const ACCEPTED_AFTER: Duration = Duration::from_mins(30);
 
 /// The median of the latest calls, and since when they have been slow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

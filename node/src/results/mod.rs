@@ -23,7 +23,7 @@ use self::baseline::Baseline;
 /// Results are those of this time. If it has fewer than [`ENOUGH_CALLS`], they reach back up to [`LONGEST`].
 const RECENT: Duration = Duration::from_secs(10);
 const ENOUGH_CALLS: u64 = 20;
-const LONGEST: Duration = Duration::from_secs(15 * 60);
+const LONGEST: Duration = Duration::from_mins(15);
 
 /// Whether calls have become slow is judged by those of this time, and by earlier recent ones until there are [`FEW_CALLS`].
 const LATEST: Duration = Duration::from_secs(3);

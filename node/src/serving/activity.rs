@@ -1,6 +1,6 @@
 //! Whether an unhealthy container that is only watched does work, as a database does while it recovers.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use wardkeep_process::containers::{Container, Engine, Health, Usage, same_run};
@@ -39,7 +39,7 @@ fn has_worked(container: &Container, before: Usage, after: Usage) -> bool {
 }
 
 /// Keeps the activity of a copy up to date. If the engine does not measure it, it counts as idle.
-pub(super) async fn watch(engine: &dyn Engine, container: &Container, endpoint: &Endpoint) -> Infallible {
+pub(super) async fn watch(engine: &dyn Engine, container: &Container, endpoint: &Endpoint) -> ! {
     let service = engine.service();
     let unhealthy = || {
         same_run(&service.borrow(), container).filter(|it| matches!(it.health, Health::Failing(_))).cloned()

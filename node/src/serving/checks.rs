@@ -126,7 +126,7 @@ impl Checks {
     }
 
     /// Checks the copy again and again, and notes the results in its state.
-    pub(super) async fn repeat(&self) -> std::convert::Infallible {
+    pub(super) async fn repeat(&self) -> ! {
         let (started, probe) = (Instant::now(), self.run.program.probe.as_ref());
         let (interval, patience) =
             probe.map_or((CHECK_INTERVAL, CHECK_INTERVAL), |it| (it.interval, it.timeout));

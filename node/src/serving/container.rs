@@ -1,6 +1,6 @@
 //! A copy that is one run of a container. It only observes: the pool asks the engine for changes.
 
-use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
+use std::{future::pending, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt as _, future::join3};
 use tokio::{
@@ -56,7 +56,7 @@ pub(super) async fn read_output(
     container: &Container,
     source: Source<'_>,
     tail: &Tail,
-) -> Infallible {
+) -> ! {
     let (to_stdout, stdout) = duplex(PIPE_BYTES);
     let (to_stderr, stderr) = duplex(PIPE_BYTES);
     let read = |from, stream| output::read(Some(from), stream, source, tail, |_| {});
@@ -122,7 +122,7 @@ impl Observer {
         };
         let ended = tokio::select! {
             biased;
-            never = follow_health => match never {},
+            never = follow_health => never,
             ended = self.run(container, orders) => ended,
         };
         if let Err(why) = self.engine.change(&container.id, Change::Remove).await {
@@ -145,12 +145,12 @@ impl Observer {
                 endpoint.upstream.http.iter().for_each(|http| http.close_idle());
                 return Ended::new(ExitKind::Stopped);
             }
-            never = &mut output => match never {},
-            never = self.checks.repeat() => match never {},
-            never = self.judge() => match never {},
-            never = self.follow_stop_signals(container), if !is_watched => match never {},
-            never = activity::watch(&*self.engine, container, endpoint), if is_watched => match never {},
-            never = self.measure(container) => match never {},
+            never = &mut output => never,
+            never = self.checks.repeat() => never,
+            never = self.judge() => never,
+            never = self.follow_stop_signals(container), if !is_watched => never,
+            never = activity::watch(&*self.engine, container, endpoint), if is_watched => never,
+            never = self.measure(container) => never,
         }
         changed.notify_one();
         let _ = timeout(LAST_NEWS, output).await;
@@ -166,7 +166,7 @@ impl Observer {
             return Ended::new(ExitKind::Done);
         }
         let output = run.tail.last_words(self.checks.source());
-        let why = output.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+        let why = output.reason.as_ref().map_or_default(|reason| format!(": {reason}"));
         let error =
             NodeError::ProgramEnded { program: format!("container {}", container.name), status: how + &why };
         Ended::new(ExitKind::Failed).with_error(run.failure().with_output(error.into(), output))
@@ -174,7 +174,7 @@ impl Observer {
 
     /// Finds out whether the container serves on after a stop signal. An open port does not show that: gunicorn keeps
     /// its port until it exits, and loses the requests that arrive meanwhile.
-    async fn follow_stop_signals(&self, container: &Container) -> Infallible {
+    async fn follow_stop_signals(&self, container: &Container) -> ! {
         let Checks { endpoint, changed, .. } = &self.checks;
         let until_stopping_is = async |wanted: bool| {
             let is_stopping = |service: &Service| {
@@ -199,7 +199,7 @@ impl Observer {
     }
 
     /// Notes whether its checks call for a restart.
-    async fn judge(&self) -> Infallible {
+    async fn judge(&self) -> ! {
         let until_unhealthy_is = async |wanted: bool| {
             while self.checks.endpoint.state().health.failed_checks().is_some() != wanted {
                 sleep(CHECK_INTERVAL).await;
@@ -224,7 +224,7 @@ impl Observer {
         }
     }
 
-    async fn measure(&self, container: &Container) -> Infallible {
+    async fn measure(&self, container: &Container) -> ! {
         let (mut service, endpoint) = (self.engine.service(), &self.checks.endpoint);
         let has_trial =
             |service: &Arc<Service>| service.containers.iter().any(|it| it.role == Role::Candidate);

@@ -93,7 +93,7 @@ mod tests {
                 .into_iter()
                 .find_map(|(word, urgency)| text.contains(word).then_some(urgency)),
         });
-        next(&Vec::from_iter(seen), image).map(|(id, change)| format!("{change:?} {id}")).unwrap_or_default()
+        next(&Vec::from_iter(seen), image).map_or_default(|(id, change)| format!("{change:?} {id}"))
     }
 
     #[test]

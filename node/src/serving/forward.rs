@@ -196,7 +196,7 @@ impl Forwarding {
         let request = self.context.request();
         let now = Instant::now();
         let call = CallInProgress {
-            method: request.map(|it| it.method.clone()).unwrap_or_default(),
+            method: request.map_or_default(|it| it.method.clone()),
             progress: self.progress.clone(),
             sent: self.copies.at(now),
             streams: self.streams,
@@ -228,7 +228,7 @@ impl Forwarding {
             answer = payload.send(self, lease) => answer,
             () = self.copies.until_stopped(&endpoint, tried, self.sender_repeats()), if can_move => Err(Fault::Silent),
             () = until_stream_is_lost(endpoint.clone(), self.is_safe), if self.streams => Err(Fault::Closed),
-            never = self.copies.look_for_worker(&endpoint), if has_choice => match never {},
+            never = self.copies.look_for_worker(&endpoint), if has_choice => never,
         }
     }
 }

@@ -24,7 +24,7 @@ use super::{
 const FROZEN_AFTER: Duration = Duration::from_secs(10);
 
 /// The same for an HTTP server that may be waiting. nginx gives a request as long.
-const ASLEEP_FOR: Duration = Duration::from_secs(60);
+const ASLEEP_FOR: Duration = Duration::from_mins(1);
 
 /// Operators see it after this time.
 const SHOWN_AFTER: Duration = Duration::from_secs(3);

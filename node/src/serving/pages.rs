@@ -27,7 +27,7 @@ const MAX_LOOKS_PER_SECOND: usize = 100;
 pub(crate) const LONG_POLL: Duration = Duration::from_secs(2);
 
 /// Its path then counts as that of a long poll for this long, although it is answered at once while there is news.
-const POLL_REMEMBERED_FOR: Duration = Duration::from_secs(600);
+const POLL_REMEMBERED_FOR: Duration = Duration::from_mins(10);
 const MAX_POLLS: usize = 256;
 
 /// It is no long poll if it gives the same reply at once, so many times in a row. Without news, a long poll would have waited.

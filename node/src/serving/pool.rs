@@ -19,7 +19,6 @@ mod spares;
 mod trial;
 
 use std::{
-    convert::Infallible,
     future::pending,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
@@ -63,7 +62,7 @@ use crate::ward::{Ended, ServiceDescription, WardEvent, open_route};
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long copies go on between two incarnations. The steward may have decided that there is no next one.
-const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(60);
+const SUCCESSOR_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Time between two requests for the fleet's restart budget.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
@@ -157,7 +156,7 @@ struct Pool {
     /// Processes that have not ended even after SIGKILL, and release commands.
     leftovers: FuturesUnordered<BoxFuture<'static, ()>>,
     /// Applies the supervisor's limits to the route.
-    limits: BoxFuture<'static, Infallible>,
+    limits: BoxFuture<'static, !>,
     changed: Arc<Notify>,
     /// Number of copies so far.
     started: u64,
@@ -205,7 +204,7 @@ impl Pool {
                 Some((number, ended)) = self.processes.next() => self.copy_ended(number, ended),
                 Some(()) = self.leftovers.next() => {}
                 () = self.changed.notified() => {}
-                never = &mut self.limits => match never {},
+                never = &mut self.limits => never,
             }
             self.settle(&mut *kind);
         }

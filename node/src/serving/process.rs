@@ -251,9 +251,9 @@ impl Process {
         tokio::select! {
             what = self.checks.exceeds_limit() => format!("was stopped {what}"),
             what = self.checks.is_frozen() => what,
-            never = self.checks.repeat() => match never {},
+            never = self.checks.repeat() => never,
             never = self.confine_port() => never,
-            never = size::follow(&self.checks.endpoint, self.group, &self.checks.run.incarnation.home.machine) => match never {},
+            never = size::follow(&self.checks.endpoint, self.group, &self.checks.run.incarnation.home.machine) => never,
         }
     }
 

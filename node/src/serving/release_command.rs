@@ -113,7 +113,7 @@ impl ReleaseCommand {
         };
         let outcome = tokio::select! {
             outcome = ended => outcome,
-            never = output => match never {},
+            never = output => never,
         };
         if let Err(why) = engine.change(&id, Change::Remove).await {
             tracing::warn!(ward = %source.ward, "container {} is left behind: {why}", container.name);

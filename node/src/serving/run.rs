@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// How long a copy that is replaced may work on its last calls, at least.
-pub(super) const LAST_CALLS: Duration = Duration::from_secs(600);
+pub(super) const LAST_CALLS: Duration = Duration::from_mins(10);
 
 /// The same while new calls wait for it to end. They wait for 30 s, and the next process has to start in that time, too.
 const LAST_CALLS_WHILE_OTHERS_WAIT: Duration = Duration::from_secs(20);

@@ -1,6 +1,6 @@
 //! Follows how much memory a copy and its children take.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use nix::sys::{
     resource::{UsageWho, getrusage},
@@ -41,7 +41,7 @@ pub(super) async fn note_when_ready(endpoint: &Endpoint) {
     }
 }
 
-pub(super) async fn follow(endpoint: &Endpoint, group: i32, machine: &Machine) -> Infallible {
+pub(super) async fn follow(endpoint: &Endpoint, group: i32, machine: &Machine) -> ! {
     let mut ready_at = endpoint.state().offer.is_some().then_some(endpoint.started.at);
     let mut pids = Vec::new();
     let mut kills = machine.kills();

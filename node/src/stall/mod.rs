@@ -192,10 +192,8 @@ impl Tracked {
     }
 
     fn activity(&self, does: &str, stack: Frames) -> Activity {
-        let age = self
-            .since()
-            .map(|since| format!(" ({:.1}s old)", since.elapsed().as_secs_f64()))
-            .unwrap_or_default();
+        let age =
+            self.since().map_or_default(|since| format!(" ({:.1}s old)", since.elapsed().as_secs_f64()));
         let what = match &self.code {
             Code::Task => format!("the task {does}"),
             Code::Call(method) => {

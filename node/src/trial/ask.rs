@@ -71,7 +71,7 @@ impl Shadowed {
 }
 
 pub(super) fn key_of(visit: &HttpRequest) -> u64 {
-    let host = visit.headers.get(HOST).map(|it| it.as_bytes()).unwrap_or_default();
+    let host = visit.headers.get(HOST).map_or_default(|it| it.as_bytes());
     hash(&[host, visit.target.as_str().as_bytes()].concat())
 }
 

@@ -85,7 +85,7 @@ impl Tap {
 
         if wants_example {
             let [old, new] = excerpts();
-            let path = sample.request.visit.as_ref().map(|it| it.path().to_owned()).unwrap_or_default();
+            let path = sample.request.visit.as_ref().map_or_default(|it| it.path().to_owned());
             let example = DifferenceExample {
                 method: sample.method.clone(),
                 path,

@@ -150,7 +150,7 @@ impl WardContext {
     }
 
     pub(crate) fn options(&self) -> AttemptOptions {
-        self.call.as_ref().map(|call| call.options).unwrap_or_default()
+        self.call.as_ref().map_or_default(|call| call.options)
     }
 
     pub(crate) fn attempt(&self) -> Option<&Attempt> {

@@ -200,7 +200,7 @@ impl HostedWard {
             serve: program.serve.clone().unwrap_or_default(),
             program,
             release,
-            last_ready: more.releases.as_ref().map(|it| it.own.last_ready.clone()).unwrap_or_default(),
+            last_ready: more.releases.as_ref().map_or_default(|it| it.own.last_ready.clone()),
             spec: ward.spec.clone(),
             route: more.route.clone()?,
             tail: more.tail.clone()?,

@@ -147,14 +147,14 @@ impl WardTable {
             incarnation: hosted.number,
             state: wire::state(hosted.phase).into(),
             exit,
-            status: hosted.more.as_ref().map(|more| more.status.clone()).unwrap_or_default(),
+            status: hosted.more.as_ref().map_or_default(|more| more.status.clone()),
             at: Some(timestamp(Utc::now())),
             fenced_replies: hosted.fenced(),
             start_extension: None,
             copies: hosted.copies(),
             copy_exit: None,
             crashes: hosted.more.as_ref().and_then(|more| more.crashes.clone()),
-            links: hosted.more.as_ref().map(|more| more.links.clone()).unwrap_or_default(),
+            links: hosted.more.as_ref().map_or_default(|more| more.links.clone()),
         });
     }
 }

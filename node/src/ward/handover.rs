@@ -69,7 +69,7 @@ impl WardTable {
             slot: hosted.slot,
             view: hosted.view(&self.home.node),
             is_quarantined: hosted.quarantined,
-            output: self.output(hosted.slot).map(|tail| tail.hand_over()).unwrap_or_default(),
+            output: self.output(hosted.slot).map_or_default(|tail| tail.hand_over()),
             process: self.process_of(hosted),
             pool,
             release: releases.and_then(|it| it.good.get()).map(|release| release.encode_to_vec()),

@@ -32,7 +32,7 @@ impl WardTable {
     }
 
     pub(super) fn note_links_of_copies(&mut self, slot: u32) {
-        let started = self.at(slot).map(HostedWard::started).unwrap_or_default();
+        let started = self.at(slot).map_or_default(HostedWard::started);
         let mut releases = Vec::from_iter(started.into_iter().map(|it| it.release));
         releases.dedup_by(|one, other| one.has_place_of(other));
         if !releases.is_empty() {
@@ -44,7 +44,7 @@ impl WardTable {
     pub(super) fn link_targets_of_service(&mut self, slot: u32) -> LinkTargets {
         let service = self.at(slot).and_then(|hosted| self.slot(hosted.ward.rules.release_with.as_ref()?));
         let live = service.and_then(|service| self.releases(service)?.live());
-        live.map(|release| release.link_targets()).unwrap_or_default()
+        live.map_or_default(|release| release.link_targets())
     }
 
     /// The wards of this node that are released with a service.

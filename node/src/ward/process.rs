@@ -419,7 +419,7 @@ impl FailureReport<'_> {
 
     fn out_of_memory(&self, status: ExitStatus, output: LastWords) -> Ended {
         let memory = self.incarnation.home.machine.memory(Duration::ZERO);
-        let used_up = memory.map(|it| format!(", because {} were used up", it.whole())).unwrap_or_default();
+        let used_up = memory.map_or_default(|it| format!(", because {} were used up", it.whole()));
         let status = format!("{status}: the kernel has killed it for lack of memory (OOM){used_up}");
 
         let ended = Ended { is_out_of_memory: true, ..Ended::new(v1::ExitKind::Failed) };
@@ -441,7 +441,7 @@ impl FailureReport<'_> {
             Err(error) => error.to_string(),
         };
         let output = output();
-        let why = output.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+        let why = output.reason.as_ref().map_or_default(|reason| format!(": {reason}"));
         Ended::new(v1::ExitKind::Failed).with_error(self.program_ended(format!("{status}{why}"), output))
     }
 
@@ -469,7 +469,7 @@ impl FailureReport<'_> {
     }
 
     fn failed_stop(&self, status: ExitStatus, output: LastWords) -> Error {
-        let why = output.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+        let why = output.reason.as_ref().map_or_default(|reason| format!(": {reason}"));
         self.program_ended(format!("{status} when it was told to stop{why}"), output)
     }
 }

@@ -10,7 +10,7 @@ use crate::ward::{HostedWard, Ward, WardTable};
 impl HostedWard {
     /// How each ready copy was started.
     pub(crate) fn started(&self) -> Vec<Started> {
-        self.pool().map(|pool| pool.copies.started()).unwrap_or_default()
+        self.pool().map_or_default(|pool| pool.copies.started())
     }
 
     /// Lets its next start use what is in the files, unless a deploy has kept a release.

@@ -41,7 +41,7 @@ const MAX_REPLY_BYTES: usize = 64 << 20;
 
 /// For calls that go on without their callers.
 const DETACHED_LIMITS: CacheLimits =
-    CacheLimits { window: Duration::from_secs(600), entries: 4_096, bytes: 16 << 20 };
+    CacheLimits { window: Duration::from_mins(10), entries: 4_096, bytes: 16 << 20 };
 
 /// A call's ID and its method.
 pub(crate) type Key = (Uuid, Arc<str>);

@@ -42,7 +42,7 @@ impl WardTable {
             }
             let more = hosted.more();
             // The total must not fall: the CPU time of a process is lost if it exits and nobody waits for it.
-            usage.cpu = usage.cpu.max(more.usage.map(|(before, _)| before.cpu).unwrap_or_default());
+            usage.cpu = usage.cpu.max(more.usage.map_or_default(|(before, _)| before.cpu));
             more.usage = Some((usage, at));
             let usage = hosted.usage();
             wards.push(v1::WardUsage { slot, incarnation: hosted.number, usage, ..Default::default() });
@@ -82,9 +82,8 @@ impl WardTable {
             let rate = hosted.ward.rules.max_failure_rate;
             let results = route.record.results.lock().close(now, today, rate);
             let span = route.record.results.lock().span(now);
-            let copies = || {
-                more.pool.as_ref().map(|pool| pool.copies.results(now, today, rate, span)).unwrap_or_default()
-            };
+            let copies =
+                || more.pool.as_ref().map_or_default(|pool| pool.copies.results(now, today, rate, span));
             let mut results = results.map(|results| v1::Results { copies: copies(), ..results });
             if let Some(all) = results.as_mut().and_then(|results| results.all.as_mut()) {
                 let unanswered_for = route.current.load_full().and_then(|live| live.unanswered_for());

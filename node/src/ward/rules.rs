@@ -59,7 +59,7 @@ impl Default for DeployRules {
             // Enough for a page to load over a slow connection.
             keep_old_assets: Duration::from_secs(30),
             release_command: Vec::new(),
-            release_timeout: Duration::from_secs(600),
+            release_timeout: Duration::from_mins(10),
         }
     }
 }

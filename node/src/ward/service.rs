@@ -5,7 +5,6 @@
 
 use std::{
     collections::HashMap,
-    convert::Infallible,
     future::{pending, ready},
     sync::{
         Arc, OnceLock,
@@ -365,7 +364,7 @@ pub(crate) async fn run(
     let end = tokio::select! {
         panicked = incarnation.crashed() => Err(panicked),
         order = stop_order(&mut stop) => Ok(order),
-        never = follow_limits => match never {},
+        never = follow_limits => never,
     };
     route.current.store(None);
     match end {
@@ -399,7 +398,7 @@ pub(crate) fn open_route(
     incarnation: Arc<Incarnation>,
     service: BoxedService,
     copies: Option<Arc<Copies>>,
-) -> impl Future<Output = Infallible> {
+) -> impl Future<Output = !> {
     let isolated = copies.is_none() && incarnation.heart.stall_timeout().is_some();
     let (ward, mut configured) = (route.ward.clone(), incarnation.home.limits.follow());
     let go_live = move |limits: Option<&v1::ServiceLimits>| {

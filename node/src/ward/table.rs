@@ -253,7 +253,7 @@ impl WardTable {
 
     /// Full names of the gRPC services that the ward answers.
     pub(crate) fn services(&self, slot: u32) -> &[String] {
-        self.at(slot).map(|hosted| hosted.ward.services()).unwrap_or_default()
+        self.at(slot).map_or_default(|hosted| hosted.ward.services())
     }
 
     /// Number of threads that abandoned wards still block.

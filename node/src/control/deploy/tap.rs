@@ -118,7 +118,7 @@ impl ControlLoop {
             old: route,
             copies: hosted.copies().map_or(1, |copies| copies.wanted as usize),
             attempts,
-            pool: hosted.pool().map(|pool| pool.copies.clone()).unwrap_or_default(),
+            pool: hosted.pool().map_or_default(|pool| pool.copies.clone()),
             probe: hosted.ward.program().and_then(|it| it.probe.as_ref()?.http_target().cloned()),
             keeps_examples: part.order.diff,
             new,

@@ -102,7 +102,7 @@ impl ControlLoop {
                 // After a restart of the node, only the stored releases say that it had rolled.
                 let mut now = self.version(&name).ok().filter(|it| it.releases.deploy == part.order.deploy);
                 now.iter_mut().for_each(|it| {
-                    let good = it.releases.previous.take().map(kept).unwrap_or_default();
+                    let good = it.releases.previous.take().map_or_default(kept);
                     let withdrawn = it.releases.good.get().cloned();
                     it.releases = OwnReleases {
                         is_stored: good.get().is_some(),

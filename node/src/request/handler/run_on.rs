@@ -9,7 +9,7 @@ use super::Handler;
 use crate::{losers::RunOn, results::Outcome, ward::CallProgress};
 
 /// The longest run of a loser at a ward without a stall timeout. nginx gives a request as long.
-const LONGEST: Duration = Duration::from_secs(60);
+const LONGEST: Duration = Duration::from_mins(1);
 /// A run ends this long before its deadline. Otherwise a program's own timeout would count as a failed call.
 const BEFORE_DEADLINE: Duration = Duration::from_millis(10);
 

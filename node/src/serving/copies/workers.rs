@@ -1,6 +1,6 @@
 //! Finds out whether a copy has more workers than its calls have shown.
 
-use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
+use std::{future::pending, sync::Arc, time::Duration};
 
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
@@ -11,7 +11,7 @@ use crate::serving::offer;
 
 impl Copies {
     /// Runs beside a call. If that has taken the last known worker of its copy, a check looks for another.
-    pub(in crate::serving) async fn look_for_worker(&self, endpoint: &Arc<Endpoint>) -> Infallible {
+    pub(in crate::serving) async fn look_for_worker(&self, endpoint: &Arc<Endpoint>) -> ! {
         let check_after = || endpoint.state().occupancy.check_after(self.now());
         check::until_due(check_after, || endpoint.state().occupancy.begin_check(self.now())).await;
 

@@ -53,7 +53,7 @@ const HOLD: Duration = Duration::from_secs(3);
 const LAST_MOMENTS: Duration = Duration::from_secs(2);
 
 /// The restarts of a container are forgotten when it has been well for so long.
-const WELL_FOR: Duration = Duration::from_secs(60);
+const WELL_FOR: Duration = Duration::from_mins(1);
 
 /// How a change of the container with this ID has ended.
 type Outcome = (String, Result<(), String>);

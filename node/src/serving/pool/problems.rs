@@ -9,19 +9,19 @@ use super::{Pool, Trial};
 use crate::serving::{copies::Endpoint, health::Failure, plan::Stage, upstream::Fault};
 
 /// How long operators see a problem that was over at once.
-pub(super) const SHOWN_FOR: Duration = Duration::from_secs(60);
+pub(super) const SHOWN_FOR: Duration = Duration::from_mins(1);
 
 /// Failed checks are a problem when they last this long.
 const SHOWN_AFTER: Duration = Duration::from_secs(2);
 
 /// The same for a copy that does not answer its checks, and has no calls. It may be finishing one that was cancelled.
-const BUSY_FOR: Duration = Duration::from_secs(60);
+const BUSY_FOR: Duration = Duration::from_mins(1);
 
 /// After this time, `status` says what a new copy is waiting for. Most programs have started by then.
 const NOTICE_AFTER: Duration = Duration::from_secs(5);
 
 /// How long a start may take before it is a problem, if the ward has no start timeout.
-pub(crate) const SLOW_START: Duration = Duration::from_secs(60);
+pub(crate) const SLOW_START: Duration = Duration::from_mins(1);
 
 pub(super) struct Wording {
     /// How many copies count as ready.
@@ -75,7 +75,7 @@ pub(super) fn describe(pool: &Pool) -> Wording {
         {
             why.to_owned()
         }
-        None if wanted <= 1 => in_service.first().map(|it| it.state().status.clone()).unwrap_or_default(),
+        None if wanted <= 1 => in_service.first().map_or_default(|it| it.state().status.clone()),
         None => format!("{ready} of {wanted} copies ready"),
     };
     // If a candidate fails, its deploy says so.

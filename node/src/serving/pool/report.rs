@@ -20,9 +20,8 @@ impl Pool {
             problem: problem
                 .or_else(|| self.open_port())
                 .filter(|_| self.is_up())
-                .map(secrets::hidden)
-                .unwrap_or_default(),
-            notice: notice.filter(|_| self.is_up()).map(secrets::hidden).unwrap_or_default(),
+                .map_or_default(secrets::hidden),
+            notice: notice.filter(|_| self.is_up()).map_or_default(secrets::hidden),
             cannot_start: is_hopeless && self.is_up(),
             to_replace,
             release: None,

@@ -24,7 +24,7 @@ const CERTAIN_AFTER: Duration = Duration::from_millis(600);
 const REPORT_AGE: Duration = Duration::from_secs(1);
 
 /// Between two tries of a missing copy that the kernel has killed.
-const PAUSES_AFTER_KILL: RangeInclusive<Duration> = Duration::from_secs(10)..=Duration::from_secs(300);
+const PAUSES_AFTER_KILL: RangeInclusive<Duration> = Duration::from_secs(10)..=Duration::from_mins(5);
 
 /// What a pool knows about the memory of its copies. In bytes.
 #[derive(Default)]

@@ -21,7 +21,7 @@ pub(super) struct Spare {
 
 impl Spare {
     pub(super) fn time_left(&self) -> Duration {
-        self.stays_for.saturating_sub(self.rolled_at.map(|at| at.elapsed()).unwrap_or_default())
+        self.stays_for.saturating_sub(self.rolled_at.map_or_default(|at| at.elapsed()))
     }
 }
 

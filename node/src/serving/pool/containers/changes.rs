@@ -11,7 +11,7 @@ use super::{Containers, LAST_CALLS, Member, Outcome, Pool, Progress};
 use crate::serving::{copies::Endpoint, plan::Stage, pool::event};
 
 /// Between two restarts of a container.
-const PAUSES: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(600);
+const PAUSES: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_mins(10);
 
 /// A call of this age may keep its copy from being restarted for much longer.
 const LONG_CALL: Duration = Duration::from_secs(2);
