@@ -93,10 +93,7 @@ impl ControlLoop {
     /// Tries the candidate of an HTTP ward with requests of the node's own, for as long as calls are shadowed.
     pub(super) fn make_own_requests(&self, part: &mut Part) {
         let is_http = part.new.as_ref().and_then(|new| new.ward.program()).is_some_and(|it| it.is_http());
-        if is_http
-            && part.order.own_requests
-            && let Some(tapped) = &mut part.tapped
-        {
+        if is_http && let Some(tapped) = &mut part.tapped {
             let requests = own_requests::begin(tapped.tap.clone(), std::mem::take(&mut part.order.requests));
             tapped.tasks.spawn_on(requests, &self.setup.host.home.runtime);
         }
