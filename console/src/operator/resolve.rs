@@ -50,7 +50,7 @@ pub fn ward<'a>(fleet: &'a Fleet, wanted: &str) -> Result<&'a Ward, Failure> {
 ///
 /// # Errors
 /// Fails if no name (4) or several names (2) match.
-pub fn namesakes<'a>(among: &[&'a Ward], wanted: &str) -> Result<Vec<&'a Ward>, Failure> {
+pub fn replicas<'a>(among: &[&'a Ward], wanted: &str) -> Result<Vec<&'a Ward>, Failure> {
     let mut seen = BTreeSet::new();
     let one_of_each = among.iter().copied().filter(|ward| seen.insert(short_name(ward))).collect();
     let name = short_name(pick("ward", wanted, one_of_each, short_name, short_name)?);

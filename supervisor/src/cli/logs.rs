@@ -96,7 +96,7 @@ fn chosen<'a>(fleet: &'a Fleet, args: &LogsArgs, name: Option<&str>) -> Result<V
         fleet.wards.iter().filter(|ward| nodes.as_ref().is_none_or(|nodes| nodes.contains(&*ward.node)));
     let wards = match name {
         Some(name) if name.contains('/') => vec![resolve::ward(fleet, name)?],
-        Some(name) => resolve::namesakes(&Vec::from_iter(among), name)?,
+        Some(name) => resolve::replicas(&Vec::from_iter(among), name)?,
         None => among.collect(),
     };
     let (mut programs, others): (Vec<_>, Vec<_>) = wards

@@ -107,9 +107,9 @@ impl WardTarget {
                         format!("{name:?} names a node; with --all, --node or --label, name only the ward");
                     return Err(Failure::usage(why));
                 }
-                (true, false) => found.extend(resolve::namesakes(&selected, name)?),
+                (true, false) => found.extend(resolve::replicas(&selected, name)?),
                 (false, _) => found.push(resolve::ward(fleet, name).map_err(|mut failure| {
-                    if failure.exit == Exit::Usage && resolve::namesakes(&selected, name).is_ok() {
+                    if failure.exit == Exit::Usage && resolve::replicas(&selected, name).is_ok() {
                         failure.message.push_str("; for all of them, pass --all");
                     }
                     failure

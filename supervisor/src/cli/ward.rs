@@ -89,9 +89,9 @@ async fn ls(session: &Session, list: &ListArgs) -> Result<Exit, Failure> {
 
 async fn show(session: &Session, wanted: &str) -> Result<Exit, Failure> {
     let (_, fleet) = session.fleet().await?;
-    let namesakes: Vec<_> = fleet.wards.iter().filter(|ward| names::short_name(ward) == wanted).collect();
-    if namesakes.len() > 1 {
-        return show_service(session, &Service { name: wanted, wards: namesakes }, &fleet);
+    let replicas: Vec<_> = fleet.wards.iter().filter(|ward| names::short_name(ward) == wanted).collect();
+    if replicas.len() > 1 {
+        return show_service(session, &Service { name: wanted, wards: replicas }, &fleet);
     }
     let ward = resolve::ward(&fleet, wanted)?;
     let name = names::short_name(ward);

@@ -236,7 +236,7 @@ fn request(fleet: &Fleet, args: &DeployArgs) -> Result<(DeployRequest, String), 
     } else {
         let among =
             fleet.wards.iter().filter(|it| chosen.as_ref().is_none_or(|nodes| nodes.contains(&*it.node)));
-        resolve::namesakes(&Vec::from_iter(among), wanted)?
+        resolve::replicas(&Vec::from_iter(among), wanted)?
     };
     request.ward = wards.first().map(|ward| short_name(ward).to_owned()).unwrap_or_default();
     let is_http = wards.iter().filter_map(|ward| ward.spec.as_ref()).any(repeats::is_http);

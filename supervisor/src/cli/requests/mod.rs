@@ -113,7 +113,7 @@ async fn add_name(
     let exists = async |query| {
         Ok::<_, Failure>(!source.ask(session, RequestQuery { limit: 1, ..query }).await?.requests.is_empty())
     };
-    let in_fleet = resolve::namesakes(&Vec::from_iter(&fleet.wards), name)
+    let in_fleet = resolve::replicas(&Vec::from_iter(&fleet.wards), name)
         .map(|wards| wards[0])
         .or_else(|_| resolve::ward(fleet, name));
 
