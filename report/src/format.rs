@@ -5,7 +5,7 @@ use prost_types::Timestamp;
 use wardkeep_proto::{
     date,
     text::clean,
-    v1::{self, BlockedRequest, CallLoad, Fleet, JobRate, Node, TenantWait},
+    v1::{self, BlockedRequest, CallLoad, Fleet, JobRate, MemoryGrowth, Node, TenantWait},
 };
 use wardkeep_server::wire::to_duration;
 
@@ -142,6 +142,12 @@ pub fn blocked_request(blocked: &BlockedRequest, now: DateTime<Utc>) -> String {
     let left = date(blocked.until).map(|until| (until - now).num_milliseconds().max(0).unsigned_abs());
     let (left, why, id) = (short_duration(left), &blocked.why, &blocked.error_id);
     format!("all nodes refuse one request to {method} for another {left}: {why} (error {id})")
+}
+
+/// Says that the memory of a node or a ward grows.
+pub(crate) fn grows(name: &str, growth: &MemoryGrowth) -> String {
+    let (more, over) = (bytes(growth.bytes), short_duration(millis(growth.over)));
+    format!("the memory of {name} grows steadily: {more} more in {over}")
 }
 
 /// A size: `512B`, `3.2MiB`.

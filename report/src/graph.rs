@@ -15,7 +15,7 @@ use wardkeep_server::wire::{MAX_FAILURE_RATE, to_duration};
 use crate::{
     format::one_line,
     names::{path, short_name},
-    services::{Service, method_name, methods, sum},
+    services::{Service, method_name, methods, offered, sum},
 };
 
 /// Stands for all proxies together. No ward has a space in its name.
@@ -121,10 +121,6 @@ impl<'a> Edge<'a> {
         let longest = hanging().filter_map(|it| to_duration(it.longest_wait)).max()?;
         Some((hanging().map(|it| u64::from(it.waiting)).sum(), longest))
     }
-}
-
-fn offered(ward: &Ward) -> &[String] {
-    ward.spec.as_ref().map_or(&[], |spec| &spec.services)
 }
 
 /// `package.Service`.

@@ -15,6 +15,7 @@ pub mod deploys;
 #[cfg(any(test, feature = "testing"))]
 pub mod examples;
 pub mod figures;
+mod finding;
 pub mod format;
 pub mod graph;
 pub mod links;

@@ -9,6 +9,11 @@ pub fn name_of(node: &Node) -> &str {
     node.info.as_ref().map(|i| i.name.as_str()).unwrap_or_default()
 }
 
+/// The nodes that are connected to the supervisor.
+pub(crate) fn connected(fleet: &Fleet) -> impl Iterator<Item = &NodeInfo> {
+    fleet.nodes.iter().filter(|it| it.attending).filter_map(|it| it.info.as_ref())
+}
+
 /// A ward's name on its node.
 pub fn short_name(ward: &Ward) -> &str {
     ward.spec.as_ref().map(|s| s.name.as_str()).unwrap_or_default()

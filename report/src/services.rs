@@ -38,14 +38,17 @@ pub struct Service<'a> {
 
 /// The services of which a ward has had calls, by name.
 pub fn services<'a>(wards: impl IntoIterator<Item = &'a Ward>) -> Vec<Service<'a>> {
+    let all = by_name(wards.into_iter().filter(|ward| !offered(ward).is_empty()));
+    all.filter(|service| service.wards.iter().any(|ward| ward.results.is_some())).collect()
+}
+
+/// Groups wards by their names.
+pub(crate) fn by_name<'a>(wards: impl Iterator<Item = &'a Ward>) -> impl Iterator<Item = Service<'a>> {
     let mut by_name = BTreeMap::<_, Vec<_>>::new();
-    for ward in
-        wards.into_iter().filter(|ward| ward.spec.as_ref().is_some_and(|spec| !spec.services.is_empty()))
-    {
+    for ward in wards {
         by_name.entry(short_name(ward)).or_default().push(ward);
     }
-    by_name.retain(|_, wards| wards.iter().any(|ward| ward.results.is_some()));
-    by_name.into_iter().map(|(name, wards)| Service { name, wards }).collect()
+    by_name.into_iter().map(|(name, wards)| Service { name, wards })
 }
 
 /// Whether a ward takes calls. Otherwise its results are of the past.
@@ -58,6 +61,11 @@ pub(super) fn is_up(ward: &Ward) -> bool {
 /// Whether it is a program that gets calls through its node. Others can have copies, too.
 pub fn serves(ward: &Ward) -> bool {
     ward.copies.is_some() && ward.spec.as_ref().is_some_and(|spec| spec.max_failure_rate.is_some())
+}
+
+/// The gRPC services of a ward, or the one that stands for its HTTP.
+pub fn offered(ward: &Ward) -> &[String] {
+    ward.spec.as_ref().map_or(&[], |spec| &spec.services)
 }
 
 /// Whether a schedule or an operator starts it for one piece of work.

@@ -105,6 +105,11 @@ pub fn runs(job: &v1::Job) -> u32 {
     job.deliveries.saturating_sub(job.not_run)
 }
 
+/// How many jobs of a queue are in this state.
+pub fn jobs_in(queue: &v1::JobQueue, state: v1::JobState) -> u64 {
+    queue.counts.iter().filter(|it| it.state() == state).map(|it| it.jobs).sum()
+}
+
 /// How many jobs these queues have in each state, with its name.
 pub fn in_each_state<'a>(
     queues: impl IntoIterator<Item = &'a v1::JobQueue>,
