@@ -16,7 +16,7 @@ use crate::{
     memo::{Memo, Shared},
     operator::{
         exit::{Exit, Failure},
-        resolve,
+        explanation, resolve,
         session::{MAX_REPLY_BYTES, Session},
     },
 };
@@ -127,6 +127,11 @@ impl Source {
         };
         let latest = fleet.supervisor.as_ref().map_or(0, |it| it.last_event_sequence);
         self.known.events.get((name.to_owned(), latest), read).await
+    }
+
+    /// The error that says what a ward was doing at its latest stall.
+    pub async fn last_stall(&self, events: &[v1::Event]) -> Option<Arc<v1::Error>> {
+        self.error(&explanation::last_stall(events)?).await.ok().filter(|it| !it.activities.is_empty())
     }
 
     /// The latest lines of a program.

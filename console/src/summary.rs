@@ -7,10 +7,10 @@ use prost_types::Timestamp;
 use wardkeep_proto::v1::{self, WardState};
 use wardkeep_report::{
     alarms::{Alarm, Diagnosis},
-    format::{bytes, millis, one_line, rough, short_duration, some},
+    format::{bytes, millis, one_line, quoted, rough, short_duration, some},
     names::path,
     problems::{About, Finding, Findings, size},
-    services::{Service, services},
+    services::{Service, find_service},
     words::{Tone, ward_state},
 };
 
@@ -30,6 +30,7 @@ const END_OF_TRAIL: &str =
     "wardkeep sees no deeper cause. Check its other dependencies, such as a database, and what has changed.";
 const ADD_NODES: &str = "Add nodes with this service, or limit its callers.";
 
+#[derive(Default)]
 pub struct Summary {
     pub fleet: Arc<v1::Fleet>,
     pub(super) trends: Arc<v1::Trends>,
@@ -59,21 +60,17 @@ impl Summary {
     /// With a `name`, it has only the findings about that node, ward or service.
     pub async fn of(source: &Source, name: Option<&str>) -> Result<Self, Failure> {
         let (fleet, trends) = (source.fleet().await?, source.trends().await?);
-        let Diagnosis { findings: Findings { problems, notices }, alarms, .. } = Diagnosis::of(&fleet);
-        let (tone, state) = match (alarms.len(), notices.len()) {
-            (0, _) if fleet.nodes.is_empty() => (Tone::Plain, "no node is connected yet".to_owned()),
-            (0, 0) => (Tone::Good, "all well".to_owned()),
-            (0, _) => (Tone::Warn, "nothing is wrong".to_owned()),
-            (1, _) => (Tone::Bad, "1 thing is wrong".to_owned()),
-            (wrong, _) => (Tone::Bad, format!("{wrong} things are wrong")),
+        let diagnosis = Diagnosis::of(&fleet);
+        let (state, tone) = if diagnosis.alarms.is_empty() && fleet.nodes.is_empty() {
+            ("no node is connected yet".to_owned(), Tone::Plain)
+        } else {
+            diagnosis.verdict()
         };
+        let Diagnosis { findings: Findings { problems, notices }, alarms, .. } = diagnosis;
         let look =
             if notices.is_empty() { String::new() } else { format!(", {} worth a look", notices.len()) };
-        let mut all: Vec<_> = problems
-            .into_iter()
-            .map(|it| (it, Tone::Bad))
-            .chain(notices.into_iter().map(|it| (it, Tone::Warn)))
-            .collect();
+        let problems = problems.into_iter().map(|it| (it, Tone::Bad));
+        let mut all = Vec::from_iter(problems.chain(notices.into_iter().map(|it| (it, Tone::Warn))));
         let is_hosted = |it: &Finding| matches!(it.subject, About::Node(_) | About::Ward(_));
         let key = |it: &Finding| match &it.subject {
             About::Service(name) => Some(service_path(name)),
@@ -97,15 +94,8 @@ impl Summary {
         let mut explained =
             join_all(all.into_iter().map(|(it, tone)| Explained::new(source, &fleet, it, tone))).await;
         explained.iter_mut().for_each(|it| it.relate_to(&alarms));
-        Ok(Self {
-            sentence: format!("{}: {state}{look}", size(&fleet)),
-            fleet,
-            trends,
-            tone,
-            explained,
-            more,
-            flagged,
-        })
+        let sentence = format!("{}: {state}{look}", size(&fleet));
+        Ok(Self { fleet, trends, sentence, tone, explained, more, flagged })
     }
 
     /// The state of a node or ward. It is not shown as good if there is a finding about it.
@@ -148,12 +138,8 @@ impl Summary {
         }
         let memory = ward.usage.map_or(0, |usage| usage.resident_bytes);
         let calls = self.series(name)[3].last().copied().unwrap_or_default();
-        [
-            ward.restarts as f64,
-            millis(ward.oldest_work).unwrap_or_default() as f64,
-            memory as f64,
-            calls.into(),
-        ]
+        let oldest_work = millis(ward.oldest_work).unwrap_or_default();
+        [ward.restarts as f64, oldest_work as f64, memory as f64, calls.into()]
     }
 }
 
@@ -219,15 +205,14 @@ impl Explained {
                 it.advise(&name, ward);
             }
             About::Node(name) if it.finding.kind == "node_down" => {
-                it.since = resolve::node(fleet, &name)
-                    .ok()
-                    .filter(|node| node.verdict() == v1::Verdict::Unreachable && node.attending)
-                    .and_then(|node| node.last_report_at);
+                let is_silent =
+                    |node: &&v1::Node| node.verdict() == v1::Verdict::Unreachable && node.attending;
+                it.since =
+                    resolve::node(fleet, &name).ok().filter(is_silent).and_then(|it| it.last_report_at);
                 it.next = Some("Check its machine, its process and the network.".to_owned());
             }
             About::Service(name) if it.finding.kind == "failing" => {
-                let service = services(&fleet.wards).into_iter().find(|service| service.name == name);
-                let failing = service.map(|service| service.failing()).unwrap_or_default();
+                let failing = find_service(fleet, &name).map_or_default(|service| service.failing());
                 if let Some(failure) = failing.iter().find_map(|(_, results)| results.failure.as_ref()) {
                     it.error = source.error(&failure.id).await.ok();
                 }
@@ -258,33 +243,28 @@ impl Explained {
         if self.finding.kind.starts_with("ward_") {
             self.since = self.error.as_ref().and_then(|error| error.occurred_at);
         }
-        let name = wardkeep_report::format::quoted(name);
+        let waits = format!("It starts by itself after {}.", ward.waits_for);
         let (next, action) = match (self.finding.kind, ward.state()) {
-            ("ward_gave_up", _) if ward.retry.is_some() => (
-                format!("It is tried again by itself. To try it now: wardkeep ward start {name}"),
-                Some(Action::StartWard),
-            ),
-            ("ward_waits", _) => (format!("It starts by itself after {}.", ward.waits_for), None),
-            (_, WardState::Quarantined) => {
-                (format!("Fix the cause, then run: wardkeep ward start {name}"), Some(Action::StartWard))
+            ("ward_gave_up", _) if ward.retry.is_some() => {
+                ("It is tried again by itself. To try it now", Some(Action::StartWard))
             }
+            ("ward_waits", _) => (waits.as_str(), None),
+            (_, WardState::Quarantined) => ("Fix the cause, then run", Some(Action::StartWard)),
             (_, WardState::Backoff) => {
-                ("It is restarted by itself. If it keeps failing, fix the cause.".into(), None)
+                ("It is restarted by itself. If it keeps failing, fix the cause.", None)
             }
-            ("stopped", _) => {
-                (format!("If it should run: wardkeep ward start {name}"), Some(Action::StartWard))
-            }
-            ("memory", _) => (
-                format!("This may be a leak. To free the memory for now: wardkeep ward restart {name}"),
-                Some(Action::RestartWard),
-            ),
+            ("stopped", _) => ("If it should run", Some(Action::StartWard)),
+            ("memory", _) => ("This may be a leak. To free the memory for now", Some(Action::RestartWard)),
             ("stalled", _) => {
-                ("It was restarted. Fix what it was waiting for, or give it a longer timeout.".into(), None)
+                ("It was restarted. Fix what it was waiting for, or give it a longer timeout.", None)
             }
-            ("overload", _) => (ADD_NODES.into(), None),
-            _ => ("Read its events and its output.".into(), None),
+            ("overload", _) => (ADD_NODES, None),
+            _ => ("Read its events and its output.", None),
         };
-        (self.next, self.action) = (Some(next), action);
+        let verb = action.map(|action| action.words()[0].to_lowercase());
+        let command = verb.map_or_default(|verb| format!(": wardkeep ward {verb} {}", quoted(name)));
+        self.next = Some(format!("{next}{command}"));
+        self.action = action;
     }
 
     /// What is known about the cause, with a label for each.
@@ -292,13 +272,7 @@ impl Explained {
         let Some(error) = &self.error else { return self.related.clone() };
         let doing = Some(("Why", one_line(&error.what)))
             .filter(|(_, what)| !error.activities.is_empty() && !self.finding.text.contains(what));
-        error
-            .output
-            .last()
-            .map(|line| ("Last output", one_line(line)))
-            .into_iter()
-            .chain(doing)
-            .chain(self.related.clone())
-            .collect()
+        let last_output = error.output.last().map(|line| ("Last output", one_line(line)));
+        last_output.into_iter().chain(doing).chain(self.related.clone()).collect()
     }
 }

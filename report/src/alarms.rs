@@ -21,12 +21,12 @@ use crate::{
     containers, crashes,
     format::{count, id_prefix, list, now, one_line, short_duration, some},
     graph::{Edge, Graph, Slowness, Vertex, VertexKind, without_node},
-    names::{name_of, short_name},
+    names::{find_node, short_name},
     problems::{About, Finding, Findings, findings},
     proxies::Loss,
     services::{latency, percent},
     shortages,
-    words::{state_phrase, ward_state},
+    words::{Tone, state_phrase, ward_state},
 };
 
 /// The kinds of a service's problems, the one that says most about the cause first.
@@ -155,6 +155,16 @@ impl<'a> Diagnosis<'a> {
         Self { graph, trail, findings, alarms, reasons }
     }
 
+    /// The state of the fleet in a few words: "all well", or "2 things are wrong".
+    pub fn verdict(&self) -> (String, Tone) {
+        match (self.alarms.len(), self.findings.notices.len()) {
+            (0, 0) => ("all well".to_owned(), Tone::Good),
+            (0, _) => ("nothing is wrong".to_owned(), Tone::Warn),
+            (1, _) => ("1 thing is wrong".to_owned(), Tone::Bad),
+            (wrong, _) => (format!("{wrong} things are wrong"), Tone::Bad),
+        }
+    }
+
     /// What a vertex has to do with the trouble: "waits for cart", or "the cause: connection refused".
     pub fn role(&self, index: usize) -> Option<String> {
         let vertex = &self.graph.vertices[index];
@@ -195,9 +205,8 @@ fn service_of<'a>(problem: &'a Finding, fleet: &'a Fleet) -> Option<&'a str> {
 /// The index of the problem of a node, if its loss is why callers of a service are in trouble.
 fn lost_node(vertex: &Vertex<'_>, fleet: &Fleet, findings: &Findings) -> Option<usize> {
     let explains = |name: &str| {
-        let node = fleet.nodes.iter().find(|node| name_of(node) == name);
-        let is_old =
-            node.and_then(|node| date(node.away_since)).is_some_and(|since| now(fleet) - since > JUST_LOST);
+        let away_since = find_node(fleet, name).and_then(|node| date(node.away_since));
+        let is_old = away_since.is_some_and(|since| now(fleet) - since > JUST_LOST);
         vertex.wards.iter().any(|ward| ward.node == name) && (!is_old || is_missing(vertex))
     };
     findings

@@ -165,8 +165,14 @@ pub fn bytes(bytes: u64) -> String {
 /// `1 node`, `2 nodes`.
 pub fn count(n: impl std::fmt::Display, noun: &str) -> String {
     let n = n.to_string();
-    let ending = if noun.ends_with('s') { "es" } else { "s" };
-    if n == "1" { format!("1 {noun}") } else { format!("{n} {noun}{ending}") }
+    if n == "1" {
+        return format!("1 {noun}");
+    }
+    match noun {
+        "copy" => format!("{n} copies"),
+        noun if noun.ends_with('s') => format!("{n} {noun}es"),
+        noun => format!("{n} {noun}s"),
+    }
 }
 
 /// A name as one word of a command that people can paste into a shell.

@@ -10,7 +10,7 @@ use wardkeep_proto::{
 use crate::{
     deploys,
     format::{list, quoted},
-    names::{path, short_name},
+    names::{path, replicas, short_name},
     releases::{Remark, released_with},
     services::{runs_on_demand, serves},
 };
@@ -54,7 +54,7 @@ fn should_follow(ward: &Ward, service: &str, fleet: &Fleet) -> bool {
 
 /// One sentence for each name of wards that run from a link of this service, on another release.
 pub fn wards_on_other_releases(service: &str, fleet: &Fleet) -> Vec<String> {
-    let wards = Vec::from_iter(fleet.wards.iter().filter(|it| short_name(it) == service));
+    let wards = Vec::from_iter(replicas(fleet, service));
     remarks(service, &wards, fleet).into_iter().map(|it| it.text).collect()
 }
 
@@ -103,7 +103,7 @@ pub(crate) fn unknown_service(name: &str, wards: &[&Ward], fleet: &Fleet) -> Opt
     let can_be_deployed = |ward: &Ward| {
         ward.spec.as_ref().is_some_and(|it| it.max_failure_rate.is_some() && it.release_with.is_empty())
     };
-    if fleet.wards.iter().any(|it| short_name(it) == service && can_be_deployed(it)) {
+    if replicas(fleet, service).any(can_be_deployed) {
         return None;
     }
     let text = format!(

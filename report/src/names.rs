@@ -9,6 +9,16 @@ pub fn name_of(node: &Node) -> &str {
     node.info.as_ref().map(|i| i.name.as_str()).unwrap_or_default()
 }
 
+/// The node with exactly this name.
+pub fn find_node<'a>(fleet: &'a Fleet, name: &str) -> Option<&'a Node> {
+    fleet.nodes.iter().find(|node| name_of(node) == name)
+}
+
+/// The wards of one name, on all nodes.
+pub fn replicas<'a>(fleet: &'a Fleet, name: &'a str) -> impl Iterator<Item = &'a Ward> {
+    fleet.wards.iter().filter(move |ward| short_name(ward) == name)
+}
+
 /// The nodes that are connected to the supervisor.
 pub(crate) fn connected(fleet: &Fleet) -> impl Iterator<Item = &NodeInfo> {
     fleet.nodes.iter().filter(|it| it.attending).filter_map(|it| it.info.as_ref())

@@ -4,7 +4,7 @@ use wardkeep_proto::v1::{Fleet, Placement, WardState};
 
 use crate::{
     format::list,
-    names::{name_of, short_name},
+    names::{find_node, name_of, short_name},
     upgrades::is_part_of_up,
 };
 
@@ -15,9 +15,8 @@ const MAX_NAMED: usize = 5;
 pub(crate) fn problem(placement: &Placement, fleet: &Fleet) -> Option<String> {
     let ward = &placement.ward;
     let wanted = Vec::from_iter(placement.nodes.iter().map(String::as_str));
-    let find = |name: &str| fleet.nodes.iter().find(|node| name_of(node) == name);
 
-    let unknown = Vec::from_iter(wanted.iter().copied().filter(|name| find(name).is_none()));
+    let unknown = Vec::from_iter(wanted.iter().copied().filter(|name| find_node(fleet, name).is_none()));
     if !unknown.is_empty() {
         let unknown = list(unknown, MAX_NAMED);
         let known = list(fleet.nodes.iter().map(name_of), MAX_NAMED);
@@ -27,7 +26,7 @@ pub(crate) fn problem(placement: &Placement, fleet: &Fleet) -> Option<String> {
     }
 
     let places = list(wanted.iter().copied(), MAX_NAMED);
-    if wanted.iter().all(|name| find(name).is_some_and(|node| node.left)) {
+    if wanted.iter().all(|name| find_node(fleet, name).is_some_and(|node| node.left)) {
         return Some(format!(
             "ward {ward} runs nowhere, because wardkeep was stopped on {places}; start it there, or change `nodes`"
         ));
@@ -35,7 +34,8 @@ pub(crate) fn problem(placement: &Placement, fleet: &Fleet) -> Option<String> {
 
     // A node of `serve node` has a file of its own, so its ward may only have the same name.
     let shares_file = |name: &str| {
-        find(name).is_some_and(|node| node.attending && node.info.as_ref().is_some_and(is_part_of_up))
+        find_node(fleet, name)
+            .is_some_and(|node| node.attending && node.info.as_ref().is_some_and(is_part_of_up))
     };
     let running = fleet.wards.iter().filter(|it| short_name(it) == ward && it.state() == WardState::Running);
     let nodes = running.map(|it| it.node.as_str());

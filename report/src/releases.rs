@@ -17,7 +17,7 @@ use wardkeep_server::deploys::{
 
 use crate::{
     containers, deploys,
-    format::{list, now, quoted, short_duration, some},
+    format::{count, list, now, quoted, short_duration, some},
     names::{name_of, path, short_name},
     services::{self, Service},
 };
@@ -124,10 +124,8 @@ pub fn cell(ward: &Ward) -> String {
 /// The same with the number of copies, and with what is in its files if that is something else.
 pub fn details(ward: &Ward) -> String {
     let is_mixed = running(ward).count() > 1;
-    let with_copies = |it: &WardRelease| match it.copies {
-        _ if !is_mixed => label(it),
-        1 => format!("{} in 1 copy", label(it)),
-        copies => format!("{} in {copies} copies", label(it)),
+    let with_copies = |it: &WardRelease| {
+        if is_mixed { format!("{} in {}", label(it), count(it.copies, "copy")) } else { label(it) }
     };
     let mut text = Vec::from_iter(running(ward).map(with_copies)).join(", ");
     if let Some(other) =

@@ -13,7 +13,7 @@ use wardkeep_proto::{
 
 use crate::{
     format::{short_duration, some},
-    names::short_name,
+    names::replicas,
     repeats::{Declaring, declaration},
     words::{Tone, code_name, word},
 };
@@ -105,7 +105,7 @@ pub struct Observed {
 impl Observed {
     /// For the wards of this name. `None` if none of their proxies and nodes observes.
     pub fn of(fleet: &Fleet, name: &str) -> Option<Self> {
-        let wards = || fleet.wards.iter().filter(|it| short_name(it) == name);
+        let wards = || replicas(fleet, name);
         let mut nodes = fleet.nodes.iter().flat_map(|node| &node.info);
         let is_observed = nodes.any(|node| node.observes && wards().any(|it| it.node == node.name))
             || fleet

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use chrono::{DateTime, Utc};
 use wardkeep_proto::{
     date,
-    v1::{CallResults, Restart, Ward, WardState},
+    v1::{CallResults, Fleet, Restart, Ward, WardState},
 };
 use wardkeep_server::{
     latency::Latencies,
@@ -15,7 +15,7 @@ use wardkeep_server::{
 use crate::{
     containers,
     format::{count, id_prefix, list, rough, some},
-    names::short_name,
+    names::{replicas, short_name},
 };
 
 /// A ward is avoided if its replicas get this many times its calls.
@@ -40,6 +40,11 @@ pub struct Service<'a> {
 pub fn services<'a>(wards: impl IntoIterator<Item = &'a Ward>) -> Vec<Service<'a>> {
     let all = by_name(wards.into_iter().filter(|ward| !offered(ward).is_empty()));
     all.filter(|service| service.wards.iter().any(|ward| ward.results.is_some())).collect()
+}
+
+/// The one of the [`services`] that has this name.
+pub fn find_service<'a>(fleet: &'a Fleet, name: &'a str) -> Option<Service<'a>> {
+    services(replicas(fleet, name)).pop()
 }
 
 /// Groups wards by their names.

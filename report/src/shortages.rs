@@ -5,7 +5,7 @@ use wardkeep_proto::v1::{DeployRequest, Fleet, Node, Resource, Ward, WardState};
 use crate::{
     format::{now, one_line, quoted, some},
     graph::without_node,
-    names::{name_of, path, short_name},
+    names::{name_of, path, replicas, short_name},
     problems::{About, Finding, Findings},
     services::Service,
 };
@@ -34,8 +34,7 @@ pub(crate) fn notices(fleet: &Fleet, findings: &Findings) -> Vec<Finding> {
 }
 
 fn has_slow_service(node: &Node, fleet: &Fleet, findings: &Findings) -> bool {
-    let is_here =
-        |name: &str| fleet.wards.iter().any(|it| it.node == name_of(node) && short_name(it) == name);
+    let is_here = |name: &str| replicas(fleet, name).any(|it| it.node == name_of(node));
     let mut all = findings.problems.iter().chain(&findings.notices);
     all.any(|it| SLOWNESS.contains(&it.kind) && is_here(without_node(it.subject.name())))
 }
@@ -57,10 +56,7 @@ pub fn restart_refusal(ward: &Ward, fleet: &Fleet) -> Option<String> {
     let serves =
         |it: &&Ward| it.state() == WardState::Running && it.copies.as_ref().is_none_or(|it| it.ready > 0);
     let name = short_name(ward);
-    let service = Service {
-        name,
-        wards: fleet.wards.iter().filter(|it| short_name(it) == name).filter(serves).collect(),
-    };
+    let service = Service { name, wards: replicas(fleet, name).filter(serves).collect() };
 
     let has_problem = ward.copies.as_ref().is_some_and(|it| !it.problem.is_empty());
     let is_well = !has_problem && ward.memory_growth.is_none() && service.failure(now(fleet)).is_none();
@@ -74,7 +70,7 @@ pub fn deploy_refusal(request: &DeployRequest, fleet: &Fleet) -> Option<String> 
         return None;
     }
     let is_chosen = |ward: &&Ward| request.nodes.is_empty() || request.nodes.contains(&ward.node);
-    let mut wards = fleet.wards.iter().filter(|it| short_name(it) == request.ward).filter(is_chosen);
+    let mut wards = replicas(fleet, &request.ward).filter(is_chosen);
     wards.find_map(|ward| {
         Some(format!(
             "{}; to try it anyway, add --ignore-memory; to go without a trial and an undo: wardkeep ward restart {} --stop-first",

@@ -120,3 +120,9 @@ pub fn in_each_state<'a>(
     }
     sums.into_iter().map(|(state, jobs)| (job_state(v1::JobState::try_from(state).unwrap_or_default()), jobs))
 }
+
+/// The same as text: "3 waiting, 12 done". `None` if they have no jobs.
+pub fn job_counts<'a>(queues: impl IntoIterator<Item = &'a v1::JobQueue>) -> Option<String> {
+    let counts = Vec::from_iter(in_each_state(queues).map(|(state, jobs)| format!("{jobs} {state}")));
+    (!counts.is_empty()).then(|| counts.join(", "))
+}

@@ -8,7 +8,7 @@ use wardkeep_proto::{
 use wardkeep_report::{
     alarms::Diagnosis,
     format::{age, id_prefix, millis, next_try, now, one_line, short_duration, some},
-    names::{group_name, name_of, short_name},
+    names::{find_node, group_name, short_name},
     narrative::Sentence,
     problems::missing,
     services::Service,
@@ -57,13 +57,10 @@ pub fn left(group: &Group, spec: &GroupSpec) -> u32 {
 
 pub fn headline(fleet: &Fleet, name: &str, subject: Option<Subject<'_>>, budgets: &[Group]) -> String {
     let mut text = match subject {
-        Some(Subject::Ward(ward)) => {
-            let host = fleet.nodes.iter().find(|node| name_of(node) == ward.node);
-            match host.filter(|host| !host.attending) {
-                Some(away) => format!("{name} is unknown: {}\n", missing(away, now(fleet))),
-                None => running(name, ward, now(fleet)),
-            }
-        }
+        Some(Subject::Ward(ward)) => match find_node(fleet, &ward.node).filter(|host| !host.attending) {
+            Some(away) => format!("{name} is unknown: {}\n", missing(away, now(fleet))),
+            None => running(name, ward, now(fleet)),
+        },
         Some(Subject::Node(node)) => {
             let (state, info) = (state_phrase(&node_state(node).0), node.info.clone().unwrap_or_default());
             format!("node {name} is {state}: PID {} on {}, boot {}\n", info.pid, info.machine, info.boot_id)

@@ -10,7 +10,7 @@ use wardkeep_proto::{
 };
 use wardkeep_report::{
     format::{bytes, count, one_line, rfc3339, some},
-    names::short_name,
+    names::replicas,
     requests::{self, Observed, span},
     words::word,
 };
@@ -197,15 +197,15 @@ pub(crate) fn totals(fleet: &Fleet, ward: &str) -> Option<Table> {
             if extra_work.is_zero() { "none".to_owned() } else { format!("at least {}", span(extra_work)) },
         );
     }
-    let copies = fleet.wards.iter().filter(|it| short_name(it) == ward).filter_map(|it| it.copies.as_ref());
+    let copies = replicas(fleet, ward).filter_map(|it| it.copies.as_ref());
     if let Some(replaced) = copies.map(|it| it.replaced).reduce(u64::saturating_add)
         && (replaced > 0 || !table.rows.is_empty())
     {
-        table.fact("replaced", count_copies(replaced));
+        table.fact("replaced", count(replaced, "copy"));
     }
     if let Some(Observed { hedged, retried, limited, replaced }) = Observed::of(fleet, ward) {
         let limited = count(limited, "request");
-        let replaced = count_copies(replaced);
+        let replaced = count(replaced, "copy");
         table.fact(
             "would have",
             format!("hedged up to {hedged}, retried {retried} and limited {limited}; replaced {replaced}"),
@@ -218,8 +218,4 @@ pub(crate) fn totals(fleet: &Fleet, ward: &str) -> Option<Table> {
 pub fn totals_text(fleet: &Fleet, ward: &str, out: &Out) -> String {
     let heading = out.paragraph(&format!("WHAT WARDKEEP DID, {TOTALS_SINCE}"), 0);
     totals(fleet, ward).map(|table| format!("\n{heading}{}", table.render(out))).unwrap_or_default()
-}
-
-fn count_copies(copies: u64) -> String {
-    if copies == 1 { "1 copy".to_owned() } else { format!("{copies} copies") }
 }

@@ -21,13 +21,15 @@ const MIN_TEXT: usize = 20;
 /// A word longer than this (a path, an ID) may be broken, so that no column has to be left out for it.
 const MAX_WORD: usize = 24;
 
-pub fn escape(tone: Tone) -> Option<&'static str> {
-    match tone {
-        Tone::Plain => None,
-        Tone::Good => Some("\u{1b}[32m"),
-        Tone::Warn => Some("\u{1b}[33m"),
-        Tone::Bad => Some("\u{1b}[31m"),
-    }
+/// The text in the colour of a tone, for a terminal.
+pub fn painted(text: &str, tone: Tone) -> String {
+    let colour = match tone {
+        Tone::Plain => return text.to_owned(),
+        Tone::Good => 32,
+        Tone::Warn => 33,
+        Tone::Bad => 31,
+    };
+    format!("\u{1b}[{colour}m{text}\u{1b}[0m")
 }
 
 /// One cell.
@@ -232,10 +234,7 @@ fn write(text: &mut String, row: &[Cell], columns: &[(usize, usize)], colour: bo
             let part = lines.get(n).map_or("", String::as_str);
             if !part.is_empty() {
                 text.push_str(&" ".repeat(std::mem::take(&mut padding)));
-                match escape(*tone).filter(|_| colour) {
-                    Some(escape) => text.push_str(&format!("{escape}{part}\u{1b}[0m")),
-                    None => text.push_str(part),
-                }
+                text.push_str(&painted(part, if colour { *tone } else { Tone::Plain }));
             }
             padding += width.saturating_sub(display_width(part)) + GAP;
         }

@@ -22,31 +22,13 @@ use crate::operator::{
 /// Number of columns in the table of wards.
 pub const COLUMNS: usize = 20;
 
-/// An empty table of wards. [`cells`] makes its rows.
-pub fn table() -> Table {
-    let heading: [_; COLUMNS] = [
-        "NAME",
-        "KIND",
-        "STATE",
-        "INCARNATION",
-        "AGE",
-        "RESTARTS",
-        "WORK",
-        "OLDEST",
-        "DONE",
-        "MEMORY",
-        "CPU",
-        "CALLS/S",
-        "FAILED",
-        "P50",
-        "P99",
-        "GROUP",
-        "RESTART",
-        "LAST ERROR",
-        "RELEASE",
-        "NOTE",
-    ];
-    Table::new(heading).wide_only(&["INCARNATION", "DONE", "GROUP", "RESTART", "LAST ERROR"]).optional(&[
+/// A table of wards, each under a name.
+pub fn table<'a>(wards: impl IntoIterator<Item = (String, &'a Ward)>, now: DateTime<Utc>) -> Table {
+    let mut table = Table::new(columns(String::new(), &Ward::default(), now).map(|(title, _)| title));
+    for (name, ward) in wards {
+        table.row(cells(name, ward, now));
+    }
+    table.wide_only(&["INCARNATION", "DONE", "GROUP", "RESTART", "LAST ERROR"]).optional(&[
         "KIND", "OLDEST", "WORK", "CPU", "AGE", "MEMORY", "P50", "RESTARTS", "P99", "CALLS/S", "RELEASE",
         "FAILED",
     ])
@@ -54,6 +36,11 @@ pub fn table() -> Table {
 
 /// The row of a ward, under this name.
 pub fn cells(name: String, ward: &Ward, now: DateTime<Utc>) -> [Cell; COLUMNS] {
+    columns(name, ward, now).map(|(_, cell)| cell)
+}
+
+/// The title of each column, and what it has for a ward.
+fn columns(name: String, ward: &Ward, now: DateTime<Utc>) -> [(&'static str, Cell); COLUMNS] {
     let spec = ward.spec.clone().unwrap_or_default();
     let figures = Figures::of_ward(ward);
     let [rate, failed, p50, p99] = result_tables::cells(services::results(ward));
@@ -61,26 +48,26 @@ pub fn cells(name: String, ward: &Ward, now: DateTime<Utc>) -> [Cell; COLUMNS] {
     let is_down = matches!(ward.state(), WardState::Stopped | WardState::Backoff | WardState::Quarantined);
     let started = ward.started_at.filter(|_| !is_down && ward.waits_for.is_empty());
     [
-        name.into(),
-        word(spec.kind()).into(),
-        state_cell(ward_state(ward)),
-        ward.incarnation.to_string().into(),
-        age(started, now).into(),
-        ward.restarts.to_string().into(),
-        ward.work_in_progress.to_string().into(),
-        short_duration(millis(ward.oldest_work)).into(),
-        ward.work_done.to_string().into(),
-        figures.memory.map(bytes).unwrap_or_default().into(),
-        figures.cpu.map(percent).unwrap_or_default().into(),
-        rate,
-        failed,
-        p50,
-        p99,
-        (&spec.group).into(),
-        word(spec.restart()).into(),
-        some(&ward.last_error_id).unwrap_or("-").into(),
-        releases::cell(ward).into(),
-        (&ward.status).into(),
+        ("NAME", name.into()),
+        ("KIND", word(spec.kind()).into()),
+        ("STATE", state_cell(ward_state(ward))),
+        ("INCARNATION", ward.incarnation.to_string().into()),
+        ("AGE", age(started, now).into()),
+        ("RESTARTS", ward.restarts.to_string().into()),
+        ("WORK", ward.work_in_progress.to_string().into()),
+        ("OLDEST", short_duration(millis(ward.oldest_work)).into()),
+        ("DONE", ward.work_done.to_string().into()),
+        ("MEMORY", figures.memory.map(bytes).unwrap_or_default().into()),
+        ("CPU", figures.cpu.map(percent).unwrap_or_default().into()),
+        ("CALLS/S", rate),
+        ("FAILED", failed),
+        ("P50", p50),
+        ("P99", p99),
+        ("GROUP", (&spec.group).into()),
+        ("RESTART", word(spec.restart()).into()),
+        ("LAST ERROR", some(&ward.last_error_id).unwrap_or("-").into()),
+        ("RELEASE", releases::cell(ward).into()),
+        ("NOTE", (&ward.status).into()),
     ]
 }
 

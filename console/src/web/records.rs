@@ -8,7 +8,7 @@ use wardkeep_proto::v1::{self, JobState};
 use wardkeep_report::{
     format::{age, count, now},
     names::{name_of, path},
-    words::{Tone, runs, word},
+    words::{Tone, jobs_in, runs, word},
 };
 
 use super::{
@@ -103,12 +103,8 @@ pub(super) fn error_groups<'a>(
 
 pub(super) async fn error(source: &Source, id: &str) -> Result<Page, Failure> {
     let error = source.error(id).await?;
-    let steps =
-        error_trail::follow(
-            &error,
-            |id| async move { source.error(&id).await.ok().map(Arc::unwrap_or_clone) },
-        )
-        .await;
+    let find = |id: String| async move { source.error(&id).await.ok().map(Arc::unwrap_or_clone) };
+    let steps = error_trail::follow(&error, find).await;
     let step = |(index, it): (usize, &error_trail::Step)| {
         [
             html! { a href=(link("error", &it.error.id)) { (it.place()) } },
@@ -154,19 +150,11 @@ pub(super) fn doing(error: &v1::Error) -> Markup {
 
 pub(super) fn queues(fleet: &v1::Fleet) -> Markup {
     let row = |queue: &v1::JobQueue| {
-        let jobs =
-            |state| text(queue.counts.iter().filter(|it| it.state() == state).map(|it| it.jobs).sum::<u64>());
+        let jobs = |state| text(jobs_in(queue, state));
         let [_, dead, failed, running, waiting] = STATES.map(jobs);
         let name = html! { (text(&queue.name)) " " @if queue.paused { (state(("paused", Tone::Warn))) } };
-        [
-            name,
-            waiting,
-            text(age(queue.waiting_since, now(fleet))),
-            running,
-            failed,
-            dead,
-            jobs(JobState::Done),
-        ]
+        let longest_wait = text(age(queue.waiting_since, now(fleet)));
+        [name, waiting, longest_wait, running, failed, dead, jobs(JobState::Done)]
     };
     let queues = fleet.supervisor.iter().flat_map(|it| &it.job_queues);
     table(["Queue", "Waiting", "Longest wait", "Running", "Failed", "Dead", "Done"], queues.map(row))

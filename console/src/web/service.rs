@@ -1,7 +1,7 @@
 //! Services: the wards of one name on all their nodes.
 
 use maud::html;
-use wardkeep_report::{names::path, services::services};
+use wardkeep_report::{names::path, services::find_service};
 
 use super::{
     latency, overview,
@@ -15,7 +15,7 @@ use crate::{
 
 pub(super) async fn page(source: &Source, name: &str) -> Result<Page, Failure> {
     let summary = Summary::of(source, Some(&service_path(name))).await?;
-    let service = services(&summary.fleet.wards).into_iter().find(|it| it.name == name);
+    let service = find_service(&summary.fleet, name);
     let service = service.ok_or_else(|| Failure::usage(format!("No ward named {name} has had calls.")))?;
     let blocks = [
         html! { h1 { "Service " (name) " " span aria-live="polite" { (state(summary.service_state(&service))) } } },

@@ -8,7 +8,7 @@ use wardkeep_proto::{
 };
 use wardkeep_report::{
     format::now,
-    names::{self, name_of},
+    names::{self, find_node},
     narrative,
     words::{node_state, ward_state},
 };
@@ -21,7 +21,7 @@ use super::{
 use crate::{
     action::Action,
     memo::Shared,
-    operator::{exit::Failure, explanation, node_table, result_tables, ward_table},
+    operator::{exit::Failure, node_table, result_tables, ward_table},
     source::Source,
     summary::{Summary, is_in, reason},
 };
@@ -31,7 +31,7 @@ pub(super) async fn page(source: &Source, name: &str) -> Result<Page, Failure> {
     let (fleet, today) = (&summary.fleet, now(&summary.fleet));
     let ward =
         fleet.wards.iter().find(|ward| name.split_once('/') == Some((&ward.node, names::short_name(ward))));
-    let node = fleet.nodes.iter().find(|node| name_of(node) == ward.map_or(name, |ward| &ward.node));
+    let node = find_node(fleet, ward.map_or(name, |ward| &ward.node));
     let node = node.ok_or_else(|| Failure::usage(format!("The fleet has no node or ward named {name}.")))?;
     // The present is shown even if the history cannot be read.
     let (story, errors) = (source.events(fleet, name).await, source.errors().await?);
@@ -44,10 +44,7 @@ pub(super) async fn page(source: &Source, name: &str) -> Result<Page, Failure> {
         Some(ward) => (ward_state(ward), ward_table::details(ward, today)),
         None => (node_state(node), node_table::details(node, today)),
     };
-    let stall = match ward.and(explanation::last_stall(&events)) {
-        Some(id) => source.error(&id).await.ok(),
-        None => None,
-    };
+    let stall = if ward.is_some() { source.last_stall(&events).await } else { None };
     let printed =
         match ward.filter(|it| it.spec.as_ref().is_some_and(|spec| spec.kind() == WardKind::Process)) {
             Some(ward) => output(source.output(fleet, ward).await, today),

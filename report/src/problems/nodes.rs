@@ -9,7 +9,7 @@ use wardkeep_proto::{
 use crate::{
     finding::{About, Findings},
     format::{age, count, grows, list, now, quoted, short_duration},
-    names::{connected, name_of, short_name},
+    names::{connected, find_node, name_of, short_name},
     placements, proxies,
     upgrades::how_to_restart,
     words::{Tone, node_state},
@@ -90,7 +90,7 @@ impl Findings {
         let name = name_of(node);
         let it = About::Node(name.to_owned());
         let speaks_for_it = |other: &str| {
-            let Some(other) = fleet.nodes.iter().find(|node| name_of(node) == other) else { return false };
+            let Some(other) = find_node(fleet, other) else { return false };
             match node_state(other).0.as_str() {
                 "left" | "on_trial" => false,
                 "missing" | "unreachable" => name_of(other) < name,

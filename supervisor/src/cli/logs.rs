@@ -26,11 +26,13 @@ use wardkeep_console::operator::{
 use wardkeep_proto::{
     date, timestamp,
     v1::{
-        Fleet, Node, OutputLine, Ward, WardKind, WardOutput, WatchOutputRequest,
-        operator_client::OperatorClient,
+        Fleet, OutputLine, Ward, WardKind, WardOutput, WatchOutputRequest, operator_client::OperatorClient,
     },
 };
-use wardkeep_report::{format, names};
+use wardkeep_report::{
+    format,
+    names::{self, find_node},
+};
 
 use crate::cli::{args::LogsArgs, documents, events::since};
 
@@ -103,7 +105,7 @@ fn chosen<'a>(fleet: &'a Fleet, args: &LogsArgs, name: Option<&str>) -> Result<V
         .into_iter()
         .partition(|ward| ward.spec.as_ref().is_none_or(|spec| spec.kind() == WardKind::Process));
     // Nodes that have left on purpose are still listed for a while.
-    let has_left = |ward: &&Ward| node_of(fleet, ward).is_some_and(|node| node.left);
+    let has_left = |ward: &&Ward| find_node(fleet, &ward.node).is_some_and(|node| node.left);
     if !programs.iter().all(has_left) {
         programs.retain(|ward| !has_left(ward));
     }
@@ -119,10 +121,6 @@ fn chosen<'a>(fleet: &'a Fleet, args: &LogsArgs, name: Option<&str>) -> Result<V
         ))),
         None => Err(Failure::new(Exit::NotFound, "there is no process ward; see the logs of the nodes")),
     }
-}
-
-fn node_of<'a>(fleet: &'a Fleet, ward: &Ward) -> Option<&'a Node> {
-    fleet.nodes.iter().find(|node| names::name_of(node) == ward.node)
 }
 
 /// The lines that wards have written so far.
@@ -245,7 +243,7 @@ async fn follow_all(
                 for ward in chosen(&fleet, args, name).unwrap_or_default() {
                     let source = Source::of(ward);
                     let is_wanted = name.is_none_or(|name| source.ward == name);
-                    if is_wanted && node_of(&fleet, ward).is_some_and(|node| node.attending) && followed.insert(source.clone()) {
+                    if is_wanted && find_node(&fleet, &ward.node).is_some_and(|node| node.attending) && followed.insert(source.clone()) {
                         let request = printer.request(&source);
                         let request = WatchOutputRequest { since: lost.remove(&source).or(request.since), ..request };
                         if followed.iter().chain(lost.keys()).any(|it| it.node != source.node) {

@@ -83,10 +83,7 @@ async fn show(session: &Session, wanted: &str) -> Result<Exit, Failure> {
     let wards = wards_of(&fleet, name_of(node));
     let mut text = details(node, now).render(out);
     if !wards.is_empty() {
-        let mut table = ward_table::table();
-        wards
-            .iter()
-            .for_each(|raw| table.row(ward_table::cells(names::short_name(raw).to_owned(), raw, now)));
+        let table = ward_table::table(wards.iter().map(|it| (names::short_name(it).to_owned(), it)), now);
         text.push_str(&format!("\n{}", table.render(out)));
     }
     let document = json!({

@@ -61,7 +61,7 @@ pub(crate) fn overview(fleet: &Fleet, all: bool, out: &Out) -> String {
 }
 
 fn rows<'a>(nodes: impl IntoIterator<Item = Entry<'a>>, now: DateTime<Utc>) -> Table {
-    let mut table = ward_table::table();
+    let mut table = ward_table::table([], now);
     for (node, wards) in nodes {
         let mut cells = <[Cell; ward_table::COLUMNS]>::default();
         cells[0] = name_of(node).into();

@@ -17,10 +17,10 @@ use wardkeep_report::{
     format::{age, count, leadership, now, one_line, rfc3339, rough},
     names::{self, name_of},
     narrative,
-    problems::{Finding, size, texts},
+    problems::{Finding, Findings, size, texts},
     proxies,
     services::{figures, sum},
-    words::in_each_state,
+    words::job_counts,
 };
 
 use crate::cli::{deploy, documents, events, overview::overview};
@@ -40,7 +40,8 @@ const MAX_PROBLEMS: usize = 8;
 /// Fails if the supervisor does not answer.
 pub(crate) async fn run(session: &Session, all: bool) -> Result<Exit, Failure> {
     let (fleet, events) = session.through_upgrade(|| read_fleet_and_events(session)).await?;
-    let Diagnosis { findings, alarms, .. } = Diagnosis::of(&fleet);
+    let diagnosis = Diagnosis::of(&fleet);
+    let Diagnosis { findings, alarms, .. } = &diagnosis;
     let is_healthy = findings.problems.is_empty();
     let out = &session.out;
     let document = json!({
@@ -59,7 +60,7 @@ pub(crate) async fn run(session: &Session, all: bool) -> Result<Exit, Failure> {
         "releases": fleet.releases.iter().map(documents::service_releases).collect::<Json>(),
         "events": events.iter().map(documents::event).collect::<Json>(),
     });
-    let mut text = headline(session, &fleet, &alarms, &texts(&findings.notices), all);
+    let mut text = headline(session, &fleet, &diagnosis, all);
     if !fleet.nodes.is_empty() {
         text.push_str(&overview(&fleet, all, out));
     }
@@ -134,7 +135,8 @@ fn not_running(failure: Failure, session: &Session) -> Failure {
     Failure { what: Some(why), ..Failure::new(Exit::NotRunning, message) }
 }
 
-fn headline(session: &Session, fleet: &Fleet, alarms: &[Alarm], notices: &[&str], all: bool) -> String {
+fn headline(session: &Session, fleet: &Fleet, diagnosis: &Diagnosis<'_>, all: bool) -> String {
+    let Diagnosis { alarms, findings: Findings { notices, .. }, .. } = diagnosis;
     let (out, address) = (&session.out, &session.supervisor);
     let left = fleet.nodes.iter().filter(|node| node.left).count();
     let draining = fleet.nodes.iter().filter(|node| node.draining && !node.left).count();
@@ -142,20 +144,19 @@ fn headline(session: &Session, fleet: &Fleet, alarms: &[Alarm], notices: &[&str]
     let aside = [(draining, "draining"), (left, "left")].into_iter().filter(|(n, _)| *n > 0);
     let aside: Vec<_> = aside.map(|(n, word)| format!("{n} {word}")).collect();
     let aside = if aside.is_empty() { String::new() } else { format!(" ({})", aside.join(", ")) };
-    let first = match alarms {
+    let first = match &alarms[..] {
         [] if fleet.nodes.is_empty() => {
             format!("no node is connected yet; start one with `wardkeep serve node --supervisor {address}`")
         }
-        [] if notices.is_empty() => format!("{size}: all well{aside}"),
-        [] => format!("{size}: nothing is wrong{aside}; worth a look:"),
+        [] if !notices.is_empty() => format!("{size}: {}{aside}; worth a look:", diagnosis.verdict().0),
         // Its node has said goodbye, and no longer counts.
         [only] if only.finding.kind == "stopping" => only.finding.text.clone(),
         [only] => format!("{size}: {}{aside}", only.finding.text),
-        several => format!("{size}: {} things are wrong{aside}", several.len()),
+        _ => format!("{size}: {}{aside}", diagnosis.verdict().0),
     };
     let mut text = out.paragraph(&first, 0);
     let most = if all || out.format == Format::Wide { usize::MAX } else { MAX_PROBLEMS };
-    match alarms {
+    match &alarms[..] {
         [only] => text.push_str(&details(only, 2, most, out)),
         _ => {
             let lines =
@@ -166,7 +167,7 @@ fn headline(session: &Session, fleet: &Fleet, alarms: &[Alarm], notices: &[&str]
     if !alarms.is_empty() && !notices.is_empty() {
         text.push_str("worth a look:\n");
     }
-    text.push_str(&list(notices.iter().map(|line| out.paragraph(line, 2)), most, 2));
+    text.push_str(&list(notices.iter().map(|it| out.paragraph(&it.text, 2)), most, 2));
     let supervisor = fleet.supervisor.clone().unwrap_or_default();
     let up = age(supervisor.started_at, now(fleet));
     let (machine, epoch) = (supervisor.machine, supervisor.epoch);
@@ -184,10 +185,8 @@ fn headline(session: &Session, fleet: &Fleet, alarms: &[Alarm], notices: &[&str]
         let memory = "the history is in memory only and ends with the supervisor; --data-dir keeps it";
         text.push_str(&out.paragraph(memory, 0));
     }
-    let jobs = in_each_state(&supervisor.job_queues).map(|(state, jobs)| format!("{jobs} {state}"));
-    let jobs: Vec<_> = jobs.collect();
-    if !jobs.is_empty() {
-        text.push_str(&out.paragraph(&format!("jobs: {}", jobs.join(", ")), 0));
+    if let Some(jobs) = job_counts(&supervisor.job_queues) {
+        text.push_str(&out.paragraph(&format!("jobs: {jobs}"), 0));
     }
     text.push('\n');
     text

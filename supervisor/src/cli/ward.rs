@@ -7,12 +7,13 @@ use wardkeep_console::operator::{
     exit::{Exit, Failure},
     request_text, resolve, result_tables,
     session::{Session, actor},
-    ward_table::{cells, details, table},
+    ward_table::{details, table},
 };
 use wardkeep_proto::v1::{Fleet, Ward, WardOutcome, WardRequest, WardState};
 use wardkeep_report::{
     format::{count, list, now, one_line, quoted, some},
-    names, releases,
+    names::{self, replicas},
+    releases,
     repeats::{self, Declaring},
     services::Service,
     words::{state_phrase, ward_state, word},
@@ -74,11 +75,7 @@ pub(crate) async fn run(session: &Session, command: &WardCommand) -> Result<Exit
 async fn ls(session: &Session, list: &ListArgs) -> Result<Exit, Failure> {
     let (_, fleet) = session.fleet().await?;
     let wards = list.wards(&fleet)?;
-    let text = || {
-        let mut table = table();
-        wards.iter().for_each(|ward| table.row(cells(names::path(ward), ward, now(&fleet))));
-        table.render(&session.out)
-    };
+    let text = || table(wards.iter().map(|it| (names::path(it), *it)), now(&fleet)).render(&session.out);
     session.out.list(
         wards.iter().map(|ward| (names::path(ward), documents::ward(ward))),
         "wardkeep.ward/v1",
@@ -89,9 +86,9 @@ async fn ls(session: &Session, list: &ListArgs) -> Result<Exit, Failure> {
 
 async fn show(session: &Session, wanted: &str) -> Result<Exit, Failure> {
     let (_, fleet) = session.fleet().await?;
-    let replicas: Vec<_> = fleet.wards.iter().filter(|ward| names::short_name(ward) == wanted).collect();
-    if replicas.len() > 1 {
-        return show_service(session, &Service { name: wanted, wards: replicas }, &fleet);
+    let wards = Vec::from_iter(replicas(&fleet, wanted));
+    if wards.len() > 1 {
+        return show_service(session, &Service { name: wanted, wards }, &fleet);
     }
     let ward = resolve::ward(&fleet, wanted)?;
     let name = names::short_name(ward);

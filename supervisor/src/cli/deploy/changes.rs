@@ -10,6 +10,7 @@ use wardkeep_console::operator::{
     exit::Failure,
     out::Out,
     session::{Session, actor},
+    table::painted,
 };
 use wardkeep_proto::{
     protocol::{self, http::is_http},
@@ -133,13 +134,11 @@ fn diff(old: &str, new: &str) -> Vec<String> {
 }
 
 fn coloured(line: &str, out: &Out) -> String {
-    let tone = match line.chars().next() {
-        Some('-') if out.colour => Tone::Bad,
-        Some('+') if out.colour => Tone::Good,
-        _ => Tone::Plain,
-    };
-    wardkeep_console::operator::table::escape(tone)
-        .map_or_else(|| line.to_owned(), |escape| format!("{escape}{line}\u{1b}[0m"))
+    match line.chars().next() {
+        Some('-') if out.colour => painted(line, Tone::Bad),
+        Some('+') if out.colour => painted(line, Tone::Good),
+        _ => line.to_owned(),
+    }
 }
 
 /// Empty if nothing differs.

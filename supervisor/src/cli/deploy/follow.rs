@@ -22,7 +22,7 @@ use wardkeep_proto::{
 use wardkeep_report::{
     deploys,
     format::{now, one_line},
-    names::short_name,
+    names::replicas,
 };
 use wardkeep_server::deploys::{FAILURES_TO_SUSPECT, undo_check};
 
@@ -241,7 +241,7 @@ impl Follower<'_> {
 
 /// Whether a method has begun to fail with a release that has only just passed. The watch needs a few more calls to act on that.
 fn fails_right_after(deploy: &Deploy, fleet: &Fleet) -> bool {
-    let wards = fleet.wards.iter().filter(|it| short_name(it) == deploys::subject(deploy));
+    let wards = replicas(fleet, deploys::subject(deploy));
     let mut methods = wards.flat_map(|it| &it.results).flat_map(|it| &it.methods);
     let is_recent = date(deploy.stage_since).is_some_and(|ended| now(fleet) < ended + WAIT_FOR_WATCH);
     is_recent

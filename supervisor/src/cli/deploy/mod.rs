@@ -25,7 +25,7 @@ use wardkeep_report::{
     containers, deploys,
     format::{count, one_line, quoted},
     links,
-    names::{name_of, short_name},
+    names::{name_of, replicas, short_name},
     releases::followers,
     repeats::{self, Declaring},
 };
@@ -153,7 +153,7 @@ pub(crate) async fn ward(
 /// If some nodes of a deploy are missing: the end of a sentence, with the command that goes on without them.
 fn without_missing_nodes(fleet: &Fleet, request: &DeployRequest) -> Option<String> {
     let missing = missing_nodes(fleet);
-    let wards = fleet.wards.iter().filter(|it| short_name(it) == request.ward);
+    let wards = replicas(fleet, &request.ward);
     let nodes = BTreeSet::from_iter(wards.chain(followers(fleet, &request.ward)).map(|it| it.node.as_str()));
     let meant = nodes
         .into_iter()
@@ -255,11 +255,8 @@ fn request(fleet: &Fleet, args: &DeployArgs) -> Result<(DeployRequest, String), 
         );
         request.nodes.extend(more);
     }
-    let copies = match wards.iter().filter_map(|ward| ward.copies.as_ref()).map(|it| it.wanted).sum() {
-        1 => "1 copy".to_owned(),
-        copies @ (0 | 2..=u32::MAX) => format!("{copies} copies"),
-    };
-    let scope = format!("{}: {}, {copies}", request.ward, count(wards.len(), "node"));
+    let copies: u32 = wards.iter().filter_map(|ward| ward.copies.as_ref()).map(|it| it.wanted).sum();
+    let scope = format!("{}: {}, {}", request.ward, count(wards.len(), "node"), count(copies, "copy"));
     Ok((request, scope))
 }
 

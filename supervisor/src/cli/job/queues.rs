@@ -17,7 +17,7 @@ use wardkeep_proto::{
 };
 use wardkeep_report::{
     format::{age, count, exact, job_rate, millis, one_line, rfc3339},
-    words::{in_each_state, job_state},
+    words::{in_each_state, jobs_in},
 };
 
 use super::Client;
@@ -77,8 +77,7 @@ pub(super) fn show(session: &Session, queues: &[v1::JobQueue]) -> Result<Exit, F
     let mut table = Table::new(["QUEUE", "WAITING", "OLDEST", "RUNNING", "FAILED", "DEAD", "LIMITS"])
         .optional(&["OLDEST", "FAILED"]);
     for queue in queues {
-        let counts: BTreeMap<_, _> = in_each_state([queue]).collect();
-        let jobs = |state: JobState| counts.get(job_state(state)).copied().unwrap_or_default().to_string();
+        let jobs = |state| jobs_in(queue, state).to_string();
         let oldest = queue.waiting_since.map(|since| age(Some(since), Utc::now()));
         table.row([
             (&queue.name).into(),
@@ -123,11 +122,6 @@ fn limits(queue: &v1::JobQueue) -> String {
         exact(queue.timeout).map(|time| format!("{time} for a try")),
         exact(queue.keep).map(|time| format!("kept for {time}")),
     ];
-    paused
-        .into_iter()
-        .chain([concurrency])
-        .chain(rates)
-        .chain(of_jobs.into_iter().flatten())
-        .collect::<Vec<_>>()
-        .join(", ")
+    let all = paused.into_iter().chain([concurrency]).chain(rates).chain(of_jobs.into_iter().flatten());
+    Vec::from_iter(all).join(", ")
 }

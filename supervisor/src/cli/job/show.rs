@@ -18,7 +18,7 @@ use wardkeep_proto::{
 };
 use wardkeep_report::{
     format::{age, exact, millis, rfc3339, some},
-    words::{Tone, code_name, in_each_state, job_state, runs},
+    words::{Tone, code_name, in_each_state, job_counts, job_state, runs},
 };
 
 use super::{Client, matches, state_of};
@@ -66,21 +66,20 @@ pub(super) async fn ls(session: &Session, mut client: Client, args: &JobListArgs
             break (queues, more.max(1));
         }
     };
-    let counts = || in_each_state(queues.iter().filter(|it| ["", &it.name].contains(&queue.as_str())));
+    let listed_queues = || queues.iter().filter(|it| ["", &it.name].contains(&queue.as_str()));
     match out.format {
         Format::Json => {
-            let (jobs, counts) = (Json::from_iter(jobs.iter().map(document)), BTreeMap::from_iter(counts()));
-            return out
-                .json(&json!({ "schema": "wardkeep.jobs/v1", "jobs": jobs, "counts": counts, "more": more }))
-                .map(|()| Exit::Ok);
+            let jobs = Json::from_iter(jobs.iter().map(document));
+            let counts = BTreeMap::from_iter(in_each_state(listed_queues()));
+            out.json(&json!({ "schema": "wardkeep.jobs/v1", "jobs": jobs, "counts": counts, "more": more }))?;
+            return Ok(Exit::Ok);
         }
         Format::Jsonl | Format::Name => {}
-        Format::Table | Format::Wide if counts().next().is_none() => out.text("no jobs\n")?,
-        Format::Table | Format::Wide => {
-            let summary = Vec::from_iter(counts().map(|(state, jobs)| format!("{jobs} {state}"))).join(", ");
+        Format::Table | Format::Wide if let Some(counts) = job_counts(listed_queues()) => {
             let table = table(&jobs, out.format == Format::Wide, Utc::now()).render(out);
-            out.text(&format!("{table}\n{}", out.paragraph(&summary, 0)))?;
+            out.text(&format!("{table}\n{}", out.paragraph(&counts, 0)))?;
         }
+        Format::Table | Format::Wide => out.text("no jobs\n")?,
     }
     if more > 0 {
         out.note(&format!("listed the newest {listed}; for the other {more}, add --all"));

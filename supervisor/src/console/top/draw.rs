@@ -17,7 +17,7 @@ use wardkeep_console::{
 use wardkeep_report::{
     format::{age, leadership, now, one_line},
     services,
-    words::{Tone, in_each_state},
+    words::{Tone, job_counts},
 };
 
 use crate::console::top::screen::{Input, ORDERS, Screen, View};
@@ -92,8 +92,7 @@ fn head(screen: &Screen, width: usize, room: usize) -> Vec<Line<'static>> {
     }
     lines.extend((left > 0).then(|| format!("  {left} not shown: wardkeep status --all").into()));
     let queues = summary.fleet.supervisor.iter().flat_map(|it| &it.job_queues);
-    let jobs: Vec<_> = in_each_state(queues).map(|(state, jobs)| format!("{jobs} {state}")).collect();
-    lines.extend((!jobs.is_empty()).then(|| format!("  jobs: {}", jobs.join(", ")).into()));
+    lines.extend(job_counts(queues).map(|jobs| format!("  jobs: {jobs}").into()));
     let shared = summary.fleet.supervisor.iter().flat_map(|it| &it.leadership);
     lines.extend(shared.map(|it| format!("  {}", one_line(&leadership(it, now(&summary.fleet))[0])).into()));
     lines.push(Line::default());

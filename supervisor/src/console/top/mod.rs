@@ -29,7 +29,7 @@ use wardkeep_console::{
     summary::{Summary, reason, service_name},
 };
 use wardkeep_node::shutdown_signal;
-use wardkeep_report::{format::now, narrative, services::services};
+use wardkeep_report::{format::now, narrative, services::find_service};
 
 use self::screen::{Effect, Screen, View};
 
@@ -113,12 +113,9 @@ async fn text(source: &Source, summary: &Summary, view: &View, out: &Out) -> Res
                 .collect();
             Ok(if text.is_empty() { "It has printed nothing.".into() } else { text })
         }
-        View::Story(name) if service_name(name).is_some() => {
-            let service = services(&fleet.wards).into_iter().find(|it| Some(it.name) == service_name(name));
-            Ok(result_tables::render(
-                &service.iter().flat_map(result_tables::of_service).collect::<Vec<_>>(),
-                out,
-            ))
+        View::Story(name) if let Some(name) = service_name(name) => {
+            let tables = find_service(fleet, name).map_or_default(|it| result_tables::of_service(&it));
+            Ok(result_tables::render(&tables, out))
         }
         View::Story(name) => {
             let (subject, events) = (resolve::subject(fleet, name)?, source.events(fleet, name).await?);
@@ -126,9 +123,8 @@ async fn text(source: &Source, summary: &Summary, view: &View, out: &Out) -> Res
             let mut text =
                 explanation::table(&narrative::story(&events, ward.is_some()), &events, now(fleet), out)
                     .render(out);
-            if let Some(id) = ward.and(explanation::last_stall(&events))
-                && let Ok(error) = source.error(&id).await
-                && !error.activities.is_empty()
+            if ward.is_some()
+                && let Some(error) = source.last_stall(&events).await
             {
                 text += &format!("\nWHAT IT WAS DOING\n{}", error_text::doing(&error, out));
             }
