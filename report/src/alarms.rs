@@ -93,7 +93,7 @@ impl<'a> Diagnosis<'a> {
             own.iter().map(|all| Vec::from_iter(all.iter().map(|it| findings.problems[*it].kind))),
         );
         let losses = Loss::by_vertex(fleet, &graph);
-        let trail = Trail::follow_with_losses(&graph, &kinds, &losses);
+        let trail = Trail::follow(&graph, &kinds, &losses);
         let (mut reasons, mut affected) = (BTreeMap::new(), BTreeMap::<usize, Vec<usize>>::new());
         for cause in &trail.causes {
             let vertex = &graph.vertices[cause.vertex];
@@ -123,24 +123,20 @@ impl<'a> Diagnosis<'a> {
         }
         for (vertex, trouble) in graph.vertices.iter().zip(&trail.troubles) {
             if let (None, Some(slowness)) = (trouble, has_become_slow(vertex)) {
-                findings
-                    .notices
-                    .push(About::Service(vertex.name.clone()).is("slower", is_slow(vertex, &slowness)));
+                findings.notice(&About::Service(vertex.name.clone()), "slower", is_slow(vertex, &slowness));
             }
         }
         for edge in graph.edges.iter().filter(|it| trail.troubles[it.to].is_none() && hangs_for(it).is_some())
         {
             let (kind, text) = harm(&graph, edge);
-            findings.notices.push(About::Service(graph.vertices[edge.to].name.clone()).is(kind, text));
+            findings.notice(&About::Service(graph.vertices[edge.to].name.clone()), kind, text);
         }
         let mut alarms = Vec::from_iter(alarms.into_values());
         // Whoever stops containers knows that their callers fail.
         let is_meant = |alarm: &mut Alarm| {
-            let vertex =
-                alarm.service.as_ref().and_then(|name| graph.find(name)).map(|it| &graph.vertices[it]);
-            vertex.is_some_and(|it| {
-                !it.wards.is_empty() && it.wards.iter().all(|ward| containers::are_stopped(ward))
-            })
+            let Some(index) = alarm.service.as_ref().and_then(|name| graph.find(name)) else { return false };
+            let wards = &graph.vertices[index].wards;
+            !wards.is_empty() && wards.iter().copied().all(containers::are_stopped)
         };
         for Alarm { finding, follows, .. } in Vec::from_iter(alarms.extract_if(.., is_meant)) {
             let is_elsewhere =
@@ -209,10 +205,7 @@ fn lost_node(vertex: &Vertex<'_>, fleet: &Fleet, findings: &Findings) -> Option<
         let is_old = away_since.is_some_and(|since| now(fleet) - since > JUST_LOST);
         vertex.wards.iter().any(|ward| ward.node == name) && (!is_old || is_missing(vertex))
     };
-    findings
-        .problems
-        .iter()
-        .position(|problem| problem.kind == "node_down" && explains(problem.subject.name()))
+    findings.problems.iter().position(|it| it.kind == "node_down" && explains(it.subject.name()))
 }
 
 /// The problem of a cause that has none by itself.
@@ -223,10 +216,8 @@ fn as_callers_see_it(graph: &Graph<'_>, trail: &Trail, cause: &Cause, loss: Opti
         let restarts = count(ward.recent_restarts, "restart");
         let error = crashes::last_error(ward);
         let ending = if has_stalled(ward) { "stalling" } else { "crashing" };
-        return it.is(
-            "crash_loop",
-            format!("{name} keeps {ending}: {restarts} within 30s on {}{error}", ward.node),
-        );
+        let text = format!("{name} keeps {ending}: {restarts} within 30s on {}{error}", ward.node);
+        return it.is("crash_loop", text);
     }
     if let Some(ward) = vertex.wards.first().filter(|_| is_missing(vertex)) {
         let state = if ward.held {
@@ -269,12 +260,8 @@ fn harm(graph: &Graph<'_>, edge: &Edge<'_>) -> (&'static str, String) {
         }
         (_, Some((waiting, longest)), _) => {
             let longest = short_duration(u64::try_from(longest.as_millis()).ok());
-            (
-                "hangs",
-                format!(
-                    "{name} does not answer: {waiting} calls from {caller} wait, the first for {longest}"
-                ),
-            )
+            let calls = format!("{waiting} calls from {caller} wait, the first for {longest}");
+            ("hangs", format!("{name} does not answer: {calls}"))
         }
         (_, None, Some(slowness)) => ("slower", is_slow(callee, &slowness)),
         (_, None, None) => {
@@ -286,12 +273,8 @@ fn harm(graph: &Graph<'_>, edge: &Edge<'_>) -> (&'static str, String) {
 }
 
 fn is_slow(vertex: &Vertex<'_>, Slowness { method, takes, usual, .. }: &Slowness) -> String {
-    format!(
-        "{} has become slow: {method} takes {}, and usually {}",
-        vertex.name,
-        latency(*takes),
-        latency(*usual)
-    )
+    let [takes, usual] = [*takes, *usual].map(latency);
+    format!("{} has become slow: {method} takes {takes}, and usually {usual}", vertex.name)
 }
 
 /// "cart and front fail, too". `None` without services.

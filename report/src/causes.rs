@@ -271,11 +271,7 @@ fn explains(edge: &Edge<'_>, dependency: &Vertex<'_>, has_problem: bool, trouble
 
 impl Trail {
     /// `problems` has the kinds of the problems of each vertex.
-    pub fn follow(graph: &Graph<'_>, problems: &[Vec<&str>]) -> Self {
-        Self::follow_with_losses(graph, problems, &BTreeMap::new())
-    }
-
-    pub(crate) fn follow_with_losses(
+    pub(crate) fn follow(
         graph: &Graph<'_>,
         problems: &[Vec<&str>],
         losses: &BTreeMap<usize, Loss<'_>>,

@@ -23,14 +23,8 @@ fn image(release: &WardRelease) -> &str {
 
 /// The command that gives the tag back to the last good image.
 pub(crate) fn retag(ward: &Ward) -> Option<String> {
-    let good = ward
-        .copies
-        .as_ref()?
-        .releases
-        .as_ref()?
-        .kept
-        .as_ref()
-        .filter(|it| it.standing() != Standing::Rejected)?;
+    let releases = ward.copies.as_ref()?.releases.as_ref()?;
+    let good = releases.kept.as_ref().filter(|it| it.standing() != Standing::Rejected)?;
     Some(format!("docker tag {} {}", image(good), quoted(&of(ward)?.tag)))
 }
 
@@ -43,16 +37,13 @@ pub fn other_image(ward: &Ward) -> Option<(String, String)> {
     }
     let service = ward.spec.as_ref().and_then(|it| some(&it.release_with)).unwrap_or(short_name(ward));
     let (name, installs) = (image(tagged), "the next `docker compose up -d` would install");
-    Some(match (tagged.standing(), retag(ward)) {
-        (Standing::Rejected, Some(retag)) => (
-            format!("the tag {tag} still names the rejected image {name}, which {installs}; to prevent that"),
-            retag,
-        ),
-        _ => (
-            format!(
-                "the tag {tag} names the image {name}, which has not passed, and which {installs}; to try it"
-            ),
-            format!("wardkeep deploy {}", quoted(service)),
-        ),
-    })
+    if let (Standing::Rejected, Some(retag)) = (tagged.standing(), retag(ward)) {
+        let what =
+            format!("the tag {tag} still names the rejected image {name}, which {installs}; to prevent that");
+        return Some((what, retag));
+    }
+    let what = format!(
+        "the tag {tag} names the image {name}, which has not passed, and which {installs}; to try it"
+    );
+    Some((what, format!("wardkeep deploy {}", quoted(service))))
 }

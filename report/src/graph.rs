@@ -15,7 +15,7 @@ use wardkeep_server::wire::{MAX_FAILURE_RATE, to_duration};
 use crate::{
     format::one_line,
     names::{path, short_name},
-    services::{Service, method_name, methods, offered, sum},
+    services::{Service, method_name, methods, offered, serves, sum},
 };
 
 /// Stands for all proxies together. No ward has a space in its name.
@@ -97,7 +97,7 @@ impl<'a> Vertex<'a> {
     }
 
     fn serves(&self) -> bool {
-        self.wards.iter().any(|ward| crate::services::serves(ward) || !offered(ward).is_empty())
+        self.wards.iter().any(|ward| serves(ward) || !offered(ward).is_empty())
     }
 }
 
@@ -145,12 +145,8 @@ impl<'a> Graph<'a> {
             offered(ward).iter().for_each(|service| _ = providers.entry(service).or_default().insert(name));
             // What a ward has reported before its node was lost says nothing about now.
             if ward.state() != wardkeep_proto::v1::WardState::Unknown {
-                calls.extend(
-                    ward.dependencies
-                        .iter()
-                        .flat_map(|it| &it.methods)
-                        .map(|call| ((VertexKind::Ward, name), call)),
-                );
+                let methods = ward.dependencies.iter().flat_map(|it| &it.methods);
+                calls.extend(methods.map(|call| ((VertexKind::Ward, name), call)));
             }
         }
         let of_proxies = fleet.proxies.iter().flat_map(|it| &it.dependencies).flat_map(|it| &it.methods);
@@ -190,10 +186,9 @@ impl<'a> Graph<'a> {
             let members = group.members.iter().filter_map(|member| index(without_node(member)));
             declared.extend(within_group(group, members, &vertices));
         }
-        declared
-            .into_iter()
-            .filter(|(from, to)| from != to)
-            .for_each(|ends| _ = edges.entry(ends).or_default());
+        for ends in declared.into_iter().filter(|(from, to)| from != to) {
+            edges.entry(ends).or_default();
+        }
         let edges =
             edges.into_iter().map(|((from, to), (calls, is_shared))| Edge { from, to, calls, is_shared });
         Self { vertices, edges: edges.collect() }

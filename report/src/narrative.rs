@@ -146,7 +146,7 @@ fn group_ends(event: &Event) -> Option<String> {
         format!(
             "group {} ends: {} within {period}, {} allowed (the last for {}/{})",
             event.group,
-            count(decision.recent as usize, "restart"),
+            count(decision.recent, "restart"),
             decision.intensity,
             event.node,
             event.ward
@@ -172,7 +172,7 @@ fn gave_up(event: &Event) -> String {
         let then = next.as_deref().unwrap_or("stays down until an operator starts it");
         return format!(
             "the steward gave up on it: {} within {period} did not help; it {then}",
-            count(decision.intensity as usize, "restart")
+            count(decision.intensity, "restart")
         );
     }
     let until = next.map_or("until an operator starts its wards".to_owned(), |next| format!("and {next}"));
@@ -190,10 +190,8 @@ fn since_it_failed(event: &Event, before: &[Event]) -> String {
     let begun = |e: &&Event| e.kind() != EventKind::WardStarted;
     let failure = of_it.take_while(begun).find(failed);
     let apart = failure.and_then(|failure| Some(date(event.at)? - date(failure.at)?));
-    match apart.and_then(|apart| u64::try_from(apart.num_milliseconds()).ok()) {
-        Some(ms) => format!(", {} after that failure", short_duration(Some(ms))),
-        None => String::new(),
-    }
+    let millis = apart.and_then(|apart| u64::try_from(apart.num_milliseconds()).ok());
+    millis.map_or_default(|ms| format!(", {} after that failure", short_duration(Some(ms))))
 }
 
 fn same_ward(a: &Event, b: &Event) -> bool {

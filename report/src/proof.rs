@@ -81,18 +81,11 @@ pub fn bounds(deploy: &Deploy, path: &str) -> [Option<f64>; 2] {
 
 /// The methods of which the new release has had a call, and those of which it has had none.
 pub fn tried(deploy: &Deploy) -> (Vec<&str>, Vec<&str>) {
-    let all = || {
-        deploy
-            .shadow
-            .iter()
-            .chain(&deploy.canary)
-            .filter(|it| it.new.as_ref().is_some_and(|new| new.calls > 0))
-    };
-    let mut tried = Vec::from_iter(all().map(|it| it.name.as_str()));
-    tried.sort_unstable();
-    tried.dedup();
+    let all = deploy.shadow.iter().chain(&deploy.canary);
+    let called = all.filter(|it| it.new.as_ref().is_some_and(|new| new.calls > 0));
+    let tried = BTreeSet::from_iter(called.map(|it| it.name.as_str()));
     let others = deploy.methods.iter().map(String::as_str).filter(|path| !tried.contains(path)).collect();
-    (tried, others)
+    (Vec::from_iter(tried), others)
 }
 
 /// What the calls of one method prove. A bound of more than a half says nothing.

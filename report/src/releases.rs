@@ -28,6 +28,8 @@ const SUSPECTED_FOR: TimeDelta = TimeDelta::minutes(15);
 /// Most nodes that a sentence names.
 const MAX_NAMED: usize = 5;
 
+const KEEPS_LAST_GOOD: &str = "runs its last good release, not the one in its files";
+
 /// A sentence about the releases of a service.
 pub(crate) struct Remark {
     pub(crate) kind: &'static str,
@@ -153,10 +155,8 @@ pub fn summary(service: &ServiceReleases) -> String {
     let name = |number: u32| {
         let release = service.releases.iter().find(|it| it.number == number);
         let link = release.and_then(|it| own_links(service, it.marks.first()?).first().copied());
-        numbered(
-            number,
-            release.and_then(|it| some(&it.name)).or(link.map(String::as_str)).unwrap_or_default(),
-        )
+        let name = release.and_then(|it| some(&it.name)).or(link.map(String::as_str));
+        numbered(number, name.unwrap_or_default())
     };
     let mut text = format!("releases of {}: {} is current", service.ward, name(service.current));
     if service.on_trial > 0 {
@@ -235,11 +235,10 @@ pub(crate) fn remarks(name: &str, wards: &[&Ward], fleet: &Fleet) -> Vec<Remark>
             }
         }
     }
-    let mut remarks = Vec::from_iter(
-        by_release
-            .iter()
-            .filter_map(|((standing, release), wards)| about_copies(name, *standing, release, wards, fleet)),
-    );
+    let mut remarks = Vec::new();
+    for ((standing, release), wards) in &by_release {
+        remarks.extend(about_copies(name, *standing, release, wards, fleet));
+    }
     remarks.extend(about_lookalikes(name, wards, fleet));
     if deploy.is_none() {
         remarks.extend(about_files(name, service, wards));
@@ -268,34 +267,29 @@ fn about_copies(
     } else {
         "it answers calls, because nothing else can"
     };
-    let (kind, is_problem, text) = match standing {
+    let (kind, rest) = match standing {
         Standing::Unspecified | Standing::Current | Standing::Rolling => return None,
         Standing::Rejected if containers::of(wards[0]).is_some() => {
             let retag = containers::retag(wards[0]).unwrap_or_else(|| "build a good image".to_owned());
-            let text = format!("{runs}, which was rejected; to go back: {retag}, then: docker compose up -d");
-            ("release_rejected", true, text)
+            (
+                "release_rejected",
+                format!("which was rejected; to go back: {retag}, then: docker compose up -d"),
+            )
         }
-        Standing::Rejected => (
-            "release_rejected",
-            true,
-            format!("{runs}, which was rejected; {calls}; put {current} in its files, then: {restart}"),
-        ),
-        Standing::Unasked => (
-            "release_not_passed",
-            true,
-            format!(
-                "{runs}, which no deploy has passed; put {current} in its files, or accept what is there, then: {restart}"
-            ),
-        ),
-        Standing::Early => ("release_on_trial", false, format!("{runs}, which is still on trial; {calls}")),
-        Standing::Adopted => {
-            ("release_adopted", false, format!("{runs}, as an operator has asked, and not {current}"))
+        Standing::Rejected => {
+            let remedy = format!("put {current} in its files, then: {restart}");
+            ("release_rejected", format!("which was rejected; {calls}; {remedy}"))
         }
-        Standing::Other | Standing::Unknown => {
-            ("release_differs", false, format!("{runs}, and not {current}"))
+        Standing::Unasked => {
+            let remedy = format!("put {current} in its files, or accept what is there, then: {restart}");
+            ("release_not_passed", format!("which no deploy has passed; {remedy}"))
         }
+        Standing::Early => ("release_on_trial", format!("which is still on trial; {calls}")),
+        Standing::Adopted => ("release_adopted", format!("as an operator has asked, and not {current}")),
+        Standing::Other | Standing::Unknown => ("release_differs", format!("and not {current}")),
     };
-    Some(Remark { kind, is_problem, text })
+    let is_problem = matches!(standing, Standing::Rejected | Standing::Unasked);
+    Some(Remark { kind, is_problem, text: format!("{runs}, {rest}") })
 }
 
 /// Newcomers whose links lead to the current release, and whose files are not those that have passed.
@@ -333,9 +327,10 @@ fn about_files(name: &str, service: &str, wards: &[&Ward]) -> Vec<Remark> {
             continue;
         }
         let (is_lost, rejected) = (of_ward(ward).is_some_and(|it| it.kept_is_lost), rejected_in_files(ward));
-        let (kind, rest) = if containers::of(ward).is_some() {
+        let mut say = |kind, rest: String| by_text.entry((kind, rest)).or_default().push(*ward);
+        if containers::of(ward).is_some() {
             let Some((what, command)) = containers::other_image(ward) else { continue };
-            ("release", format!("keeps its image, but {what}: {command}"))
+            say("release", format!("keeps its image, but {what}: {command}"));
         } else if kept.overwritten || is_lost && rejected.is_some() {
             let (what, command) = if running(ward).next().is_some() {
                 (
@@ -346,42 +341,22 @@ fn about_files(name: &str, service: &str, wards: &[&Ward]) -> Vec<Remark> {
                 ("no copy runs", format!("wardkeep ward restart {}", quoted(service)))
             };
             let rest = format!("has files that were overwritten or removed: {what}");
-            ("release_overwritten", format!("{rest}; put good files there, then: {command}"))
+            say("release_overwritten", format!("{rest}; put good files there, then: {command}"));
         } else if !kept.changed_variables.is_empty() {
             let names = list(&kept.changed_variables, MAX_NAMED);
-            (
-                "variables",
-                format!(
-                    "runs with other values than its files have for {names}; to use those: wardkeep config apply"
-                ),
-            )
+            let what = format!("runs with other values than its files have for {names}");
+            say("variables", format!("{what}; to use those: wardkeep config apply"));
         } else if name != service {
             // The line about its service says the rest.
-            continue;
         } else if let Some(rejected) = rejected {
-            (
-                "release",
-                format!(
-                    "runs its last good release, not the one in its files: {} was rejected; put the old files back, or deploy better ones",
-                    phrase(rejected)
-                ),
-            )
+            let what = format!("{KEEPS_LAST_GOOD}: {} was rejected", phrase(rejected));
+            say("release", format!("{what}; put the old files back, or deploy better ones"));
         } else if is_lost {
-            (
-                "release",
-                format!(
-                    "has files that have changed, and each new copy would run them; to try them first: {deploy}"
-                ),
-            )
+            let what = "has files that have changed, and each new copy would run them";
+            say("release", format!("{what}; to try them first: {deploy}"));
         } else if kept.differs {
-            (
-                "release",
-                format!("runs its last good release, not the one in its files; to try that: {deploy}"),
-            )
-        } else {
-            continue;
-        };
-        by_text.entry((kind, rest)).or_default().push(ward);
+            say("release", format!("{KEEPS_LAST_GOOD}; to try that: {deploy}"));
+        }
     }
     let remark = |((kind, rest), wards): ((&'static str, String), Vec<&Ward>)| Remark {
         kind,
@@ -408,11 +383,8 @@ pub(crate) fn suspected_deploy(name: &str, wards: &[&Ward], fleet: &Fleet) -> Op
         Subject::Ward(ward) => ward == name,
         Subject::Node(node) => wards.iter().all(|ward| ward.node == node),
     };
-    let deploy = fleet
-        .deploys
-        .iter()
-        .rfind(is_about_them)
-        .filter(|it| it.outcome() == DeployOutcome::Passed && !is_undo(it))?;
+    let latest = fleet.deploys.iter().rfind(is_about_them);
+    let deploy = latest.filter(|it| it.outcome() == DeployOutcome::Passed && !is_undo(it))?;
     let began = Service { name, wards: wards.to_vec() }.failing_since().unwrap_or(now(fleet));
     let after = began - date(deploy.stage_since)?;
     if after > SUSPECTED_FOR || began < date(deploy.started_at)? || others_fail_too(deploy, fleet) {

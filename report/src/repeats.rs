@@ -27,15 +27,19 @@ impl Declaring {
     pub fn of(ward: &Ward) -> Self {
         if containers::of(ward).is_some() { Self::WithLabel } else { Self::InFile }
     }
+
+    fn line(self, key: &str, patterns: &[&str]) -> String {
+        match self {
+            Self::InFile => format!("{key} = {patterns:?}"),
+            Self::WithFlag => format!("--{key} '{}'", patterns.join(",")),
+            Self::WithLabel => format!("wardkeep.{key}: \"{}\"", patterns.join(",")),
+        }
+    }
 }
 
 /// The line that declares methods or paths safe.
 pub fn declaration(patterns: &[&str], how: Declaring) -> String {
-    match how {
-        Declaring::InFile => format!("safe = {patterns:?}"),
-        Declaring::WithFlag => format!("--safe '{}'", patterns.join(",")),
-        Declaring::WithLabel => format!("wardkeep.safe: \"{}\"", patterns.join(",")),
-    }
+    how.line("safe", patterns)
 }
 
 /// The methods that are not hedged, with the line that would change that. `None` if there are none.
@@ -75,11 +79,7 @@ fn sent_once_in_http(spec: &WardSpec, how: Declaring) -> String {
     if !spec.once.is_empty() {
         return one_line(&format!("{unsafe_ones}, and all to {}", list(&spec.once, MAX_NAMED)));
     }
-    let line = match how {
-        Declaring::InFile => "once = [\"/login/*\"]",
-        Declaring::WithFlag => "--once '/login/*'",
-        Declaring::WithLabel => "wardkeep.once: \"/login/*\"",
-    };
+    let line = how.line("once", &["/login/*"]);
     format!("{unsafe_ones}. If a GET changes something, name its path, as in {line}")
 }
 

@@ -6,7 +6,7 @@ use wardkeep_proto::{
     protocol::http::routes,
     requests::{SLOW, query::SHORT_ID, time, totals, would_have_words},
     v1::{
-        AttemptEnding, AttemptReason, Fleet, NotHedged, ReplyStatus, RequestAttempt, RequestOutcome,
+        AttemptEnding, AttemptReason, Fleet, NotHedged, Proxy, ReplyStatus, RequestAttempt, RequestOutcome,
         RequestRecord,
     },
 };
@@ -107,11 +107,9 @@ impl Observed {
     pub fn of(fleet: &Fleet, name: &str) -> Option<Self> {
         let wards = || replicas(fleet, name);
         let mut nodes = fleet.nodes.iter().flat_map(|node| &node.info);
+        let is_at_proxy = |proxy: &Proxy| proxy.observes && proxy.totals.iter().any(|it| it.ward == name);
         let is_observed = nodes.any(|node| node.observes && wards().any(|it| it.node == node.name))
-            || fleet
-                .proxies
-                .iter()
-                .any(|proxy| proxy.observes && proxy.totals.iter().any(|it| it.ward == name));
+            || fleet.proxies.iter().any(is_at_proxy);
 
         let of_proxies = totals::of_ward(&fleet.proxies, name).unwrap_or_default();
         let limited = wards().flat_map(|it| &it.results).map(|it| it.would_have_limited);

@@ -49,13 +49,9 @@ pub(crate) fn has_failed_ward(schedule: &v1::Schedule, state: &v1::ScheduleState
 /// Says so if the last run holds up the next ones.
 pub fn held_up(state: &v1::ScheduleState) -> Option<String> {
     let run = state.latest.as_ref().filter(|_| state.held_up > 0)?;
-    if let Some(ward) = state.schedule.as_ref().and_then(|it| some(&it.ward)) {
-        return Some(format!("has skipped {}, because {ward} had not ended", count(state.held_up, "run")));
-    }
-    Some(format!(
-        "has skipped {}, because job {} is still {}",
-        count(state.held_up, "run"),
-        run.job_id,
-        job_state(run.state())
-    ))
+    let why = match state.schedule.as_ref().and_then(|it| some(&it.ward)) {
+        Some(ward) => format!("{ward} had not ended"),
+        None => format!("job {} is still {}", run.job_id, job_state(run.state())),
+    };
+    Some(format!("has skipped {}, because {why}", count(state.held_up, "run")))
 }

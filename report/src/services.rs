@@ -1,6 +1,9 @@
 //! The results of calls: of a ward, and of a service, which is all wards of one name together.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use chrono::{DateTime, Utc};
 use wardkeep_proto::{
@@ -187,10 +190,8 @@ impl<'a> Service<'a> {
             self.wards.iter().filter_map(|ward| Some((*ward, results(ward).filter(|it| it.calls > 0)?)));
         let called: Vec<_> = called.collect();
         let is_strict = |ward: &Ward| {
-            ward.spec
-                .as_ref()
-                .and_then(|spec| spec.max_failure_rate)
-                .is_none_or(|rate| rate <= MAX_FAILURE_RATE)
+            let rate = ward.spec.as_ref().and_then(|spec| spec.max_failure_rate);
+            rate.is_none_or(|rate| rate <= MAX_FAILURE_RATE)
         };
         let have_all_failed =
             called.iter().all(|(ward, it)| it.failed_in_a_row > 0 && it.per_second < 1.0 && is_strict(ward));
@@ -219,9 +220,7 @@ impl<'a> Service<'a> {
         } else {
             format!("fails {} % of its calls", percent(failures, calls))
         };
-        let mut named: Vec<_> = parts().map(method_name).collect();
-        named.sort_unstable();
-        named.dedup();
+        let named = BTreeSet::from_iter(parts().map(method_name));
         let is_all =
             |(ward, it): &(&Ward, &CallResults)| results(ward).is_some_and(|all| std::ptr::eq(all, *it));
         let to = if failing.iter().any(is_all) {
@@ -255,10 +254,8 @@ impl<'a> Service<'a> {
         {
             if attempts(it) * f64::from(MANY_TIMES) < usual {
                 let (own, usual) = (rough(attempts(it)), rough(usual));
-                slow.insert(
-                    &ward.node,
-                    format!("others answer first, and it gets {own} calls a second, not {usual}"),
-                );
+                let why = format!("others answer first, and it gets {own} calls a second, not {usual}");
+                slow.insert(&ward.node, why);
             }
         }
         for parts in self.by_method().into_values() {

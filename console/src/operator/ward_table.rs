@@ -148,7 +148,7 @@ pub fn details(ward: &Ward, now: DateTime<Utc>) -> Table {
     }
     if let Some(usage) = &ward.usage {
         let now = usage.cpu_cores.map(|cores| format!("{} now, ", percent(cores))).unwrap_or_default();
-        table.fact("program", format!("PID {}, {}", usage.pid, count(usage.processes as usize, "process")));
+        table.fact("program", format!("PID {}, {}", usage.pid, count(usage.processes, "process")));
         table.fact("memory", format!("{} resident", bytes(usage.resident_bytes)));
         table.fact("CPU", format!("{now}{} in all", short_duration(millis(usage.cpu))));
     }

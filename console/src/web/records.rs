@@ -202,7 +202,7 @@ pub(super) async fn calls(source: &Source, id: &str) -> Result<Page, Failure> {
                 @if attempts.is_empty() { "No node remembers such a call. Each keeps its last 4,096 attempts." }
                 @else { small { "Thin: waiting for its turn. Thick: running. Times are by the clock of each node. Attempts appear when they have ended." } }
             }
-            @if silent_nodes > 0 { p.warn { (count(silent_nodes as usize, "node")) " did not answer, so attempts may be missing." } }
+            @if silent_nodes > 0 { p.warn { (count(silent_nodes, "node")) " did not answer, so attempts may be missing." } }
             @for call in attempts.chunk_by(|a, b| a.call_id == b.call_id) {
                 h2 { (text(&call[0].method)) " " small { (time(call[0].arrived_at, Utc::now())) " UTC, " (text(&call[0].call_id)) } }
                 (chart::race(call))

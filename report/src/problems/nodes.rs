@@ -75,7 +75,7 @@ impl Findings {
                 self.problem(&it, "node_down", format!("node {name} is {}", state.replace('_', "-")));
             }
             _ if node.leaked_threads > 0 => {
-                let threads = count(node.leaked_threads as usize, "thread");
+                let threads = count(node.leaked_threads, "thread");
                 self.problem(&it, "leaked_threads", format!(
                     "node {name} has leaked {threads}; to free them: {}", how_to_restart(node)
                 ));

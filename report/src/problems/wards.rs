@@ -51,7 +51,7 @@ impl Findings {
             let why = why.filter(|why| *why != state).map(|why| format!(" ({why})")).unwrap_or_default();
             let is = match state.as_str() {
                 "quarantined" if spec.group.is_empty() => {
-                    format!("gave up after {} in {}s", count(INTENSITY as usize, "restart"), PERIOD.as_secs())
+                    format!("gave up after {} in {}s", count(INTENSITY, "restart"), PERIOD.as_secs())
                 }
                 "quarantined" if why.is_empty() => format!("is quarantined with its group {}", spec.group),
                 state => format!("is {}", state_phrase(state)),
@@ -165,7 +165,7 @@ impl Findings {
     pub(super) fn groups(&mut self, fleet: &Fleet) {
         for group in fleet.groups.iter().filter(|group| group.gave_up || group.retry.is_some()) {
             let most = group.spec.as_ref().map(|spec| spec.intensity).unwrap_or_default();
-            let (name, restarts) = (group_name(group), count(most as usize, "restart"));
+            let (name, restarts) = (group_name(group), count(most, "restart"));
             let then = match group.retry.map(|retry| (retry.next_at, next_try(&retry, now(fleet)))) {
                 Some((None, trying)) => trying,
                 Some((_, next)) => format!("{next}, or now: wardkeep group start {}", quoted(name)),
