@@ -48,50 +48,42 @@ impl Action {
 
     /// Makes the change with the identity of the user, and waits for its effect.
     pub async fn run(self, session: &Session, name: &str, reason: &str) -> Result<(), Failure> {
-        let (at, mut operator) = (&session.supervisor, session.operator().await?);
-        let ward = || {
-            let (node, ward) = name.split_once('/').unwrap_or((name, ""));
-            session.request(v1::WardRequest {
-                node: node.into(),
-                ward: ward.into(),
-                reason: reason.into(),
-                actor: actor(),
-                detach: false,
-                force: false,
-                stop_first: false,
-            })
-        };
-        let node = || {
-            session.request(v1::NodeRequest {
-                node: name.into(),
-                reason: reason.into(),
-                actor: actor(),
-                ..Default::default()
-            })
-        };
+        let mut operator = session.operator().await?;
+        let (host, ward) = name.split_once('/').unwrap_or((name, ""));
+        let ward = session.request(ward_request(host, ward, reason));
+        let node = session.request(node_request(name, reason));
         match self {
-            Self::StartWard => session.answer(at, operator.start_ward(ward())).await.map(drop),
-            Self::StopWard => session.answer(at, operator.stop_ward(ward())).await.map(drop),
-            Self::RestartWard => session.answer(at, operator.restart_ward(ward())).await.map(drop),
-            Self::RestartNode => session.answer(at, operator.restart_node(node())).await.map(drop),
-            Self::DrainNode => session.answer(at, operator.drain_node(node())).await.map(drop),
-            Self::UndrainNode => session.answer(at, operator.undrain_node(node())).await.map(drop),
+            Self::StartWard => session.ask(operator.start_ward(ward)).await.map(drop),
+            Self::StopWard => session.ask(operator.stop_ward(ward)).await.map(drop),
+            Self::RestartWard => session.ask(operator.restart_ward(ward)).await.map(drop),
+            Self::RestartNode => session.ask(operator.restart_node(node)).await.map(drop),
+            Self::DrainNode => session.ask(operator.drain_node(node)).await.map(drop),
+            Self::UndrainNode => session.ask(operator.undrain_node(node)).await.map(drop),
             Self::StartGroup => {
-                let request = v1::GroupRequest {
-                    group: name.into(),
-                    reason: reason.into(),
-                    actor: actor(),
-                    detach: false,
-                };
-                session.answer(at, operator.start_group(session.request(request))).await.map(drop)
+                let request = session.request(group_request(name, reason));
+                session.ask(operator.start_group(request)).await.map(drop)
             }
             Self::RetryJob => {
+                let mut jobs = JobsClient::new(session.channel(&session.supervisor).await?);
                 let request = session.request(v1::JobRequest { id: name.into(), actor: actor() });
-                session
-                    .answer(at, JobsClient::new(session.channel(at).await?).retry_job(request))
-                    .await
-                    .map(drop)
+                session.ask(jobs.retry_job(request)).await.map(drop)
             }
         }
     }
+}
+
+/// A change of a ward by this user, without options.
+pub fn ward_request(node: &str, ward: &str, reason: &str) -> v1::WardRequest {
+    let [node, ward, reason] = [node, ward, reason].map(str::to_owned);
+    v1::WardRequest { node, ward, reason, actor: actor(), ..Default::default() }
+}
+
+/// The same for a node.
+pub fn node_request(node: &str, reason: &str) -> v1::NodeRequest {
+    v1::NodeRequest { node: node.into(), reason: reason.into(), actor: actor(), ..Default::default() }
+}
+
+/// The same for a group.
+pub fn group_request(group: &str, reason: &str) -> v1::GroupRequest {
+    v1::GroupRequest { group: group.into(), reason: reason.into(), actor: actor(), detach: false }
 }

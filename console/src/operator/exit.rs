@@ -72,10 +72,8 @@ pub struct Failure {
 
 impl From<TlsError> for Failure {
     fn from(error: TlsError) -> Self {
-        Self::new(
-            if matches!(error, TlsError::Refused(_)) { Exit::Usage } else { Exit::Failed },
-            one_line(&error.to_string()),
-        )
+        let exit = if matches!(error, TlsError::Refused(_)) { Exit::Usage } else { Exit::Failed };
+        Self::new(exit, one_line(&error.to_string()))
     }
 }
 
@@ -92,19 +90,28 @@ impl Failure {
 
     /// A failure that this program found itself.
     pub fn new(exit: Exit, message: impl Into<String>) -> Self {
-        Self {
-            exit,
-            code: word(exit).to_uppercase(),
-            message: message.into(),
-            what: None,
-            id: None,
-            details: Box::default(),
-        }
+        let code = word(exit).to_uppercase();
+        Self { exit, code, message: message.into(), what: None, id: None, details: Box::default() }
     }
 
     /// A wrong command line, or a refused request ([`Exit::Usage`]).
     pub fn usage(message: impl Into<String>) -> Self {
         Self::new(Exit::Usage, message)
+    }
+
+    /// The command has failed ([`Exit::Failed`]).
+    pub fn failed(message: impl Into<String>) -> Self {
+        Self::new(Exit::Failed, message)
+    }
+
+    /// There is no such thing ([`Exit::NotFound`]).
+    pub fn not_found(message: impl Into<String>) -> Self {
+        Self::new(Exit::NotFound, message)
+    }
+
+    /// Ctrl-C or another signal has ended the command.
+    pub fn interrupted() -> Self {
+        Self::new(Exit::Interrupted, "interrupted")
     }
 
     /// Ends the program without a message, because the reader of our output has closed the pipe.

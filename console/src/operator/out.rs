@@ -53,7 +53,7 @@ impl Out {
         match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
             Ok(()) => Ok(()),
             Err(e) if e.kind() == ErrorKind::BrokenPipe => Err(Failure::quiet()),
-            Err(e) => Err(Failure::new(Exit::Failed, format!("cannot write to stdout: {e}"))),
+            Err(e) => Err(Failure::failed(format!("cannot write to stdout: {e}"))),
         }
     }
 
@@ -142,14 +142,6 @@ impl Out {
     }
 }
 
-/// Reports on stderr why the command failed.
-pub fn report(failure: &Failure, json: bool) {
-    if failure.message.is_empty() {
-        return;
-    }
-    if json { stderr_line(&failure.json().to_string()) } else { stderr_line(&failure.line()) }
-}
-
 fn stderr_line(line: &str) {
     // A daemon that has failed must end, even if nobody reads its log. Other commands have no queue.
     wardkeep_server::log_queue::write(format!("{line}\n").as_bytes());
@@ -163,8 +155,10 @@ pub fn wrapped(text: &str, width: usize) -> Vec<String> {
     textwrap::wrap(text, options).into_iter().map(std::borrow::Cow::into_owned).collect()
 }
 
-/// Reports a failure on stderr and returns its exit code.
+/// Reports on stderr why the command has failed, and returns its exit code.
 pub fn fail(failure: Failure, json: bool) -> Exit {
-    report(&failure, json);
+    if !failure.message.is_empty() {
+        stderr_line(&if json { failure.json().to_string() } else { failure.line() });
+    }
     failure.exit
 }

@@ -87,7 +87,7 @@ pub fn subject<'a>(fleet: &'a Fleet, name: &str) -> Result<Subject<'a>, Failure>
         (Err(node), Err(_)) if node.exit == Exit::Usage => Err(node),
         (Err(_), Err(_)) if fleet.groups.iter().any(|group| group_name(group) == name) => {
             let hint = format!("{name:?} is a group; see: wardkeep group show {}", format::quoted(name));
-            Err(Failure::new(Exit::NotFound, hint))
+            Err(Failure::not_found(hint))
         }
         (Err(_), Err(_)) => {
             let nodes = fleet.nodes.iter().map(name_of);
@@ -129,7 +129,7 @@ pub fn not_found(noun: &str, wanted: &str, names: impl IntoIterator<Item = impl 
         Some(_) => format!("; there are: {}", list(names)),
         None => "; there are none".to_owned(),
     };
-    Failure::new(Exit::NotFound, format!("no {noun} {wanted:?}{hint}"))
+    Failure::not_found(format!("no {noun} {wanted:?}{hint}"))
 }
 
 /// Lists the first names, and how many more there are.

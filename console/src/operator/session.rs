@@ -169,7 +169,7 @@ impl Session {
         self.through_upgrade(|| async {
             let mut operator = self.operator().await?;
             let request = self.request(GetFleetRequest {});
-            let mut fleet = self.answer(&self.supervisor, operator.get_fleet(request)).await?;
+            let mut fleet = self.ask(operator.get_fleet(request)).await?;
             sort(&mut fleet);
             Ok((operator, fleet))
         })
@@ -184,7 +184,7 @@ impl Session {
         let (operator, fleet) = self.fleet().await?;
         if fleet.supervisor.as_ref().is_some_and(|it| !it.stop_waits_for.is_empty()) {
             let why = "nothing was changed, because `up` is stopping; see `wardkeep status`";
-            return Err(Failure::new(Exit::Usage, why));
+            return Err(Failure::usage(why));
         }
         Ok((operator, fleet))
     }
@@ -280,8 +280,7 @@ impl Session {
 
     async fn leads_to_up(&self, channel: &CheckedChannel) -> bool {
         let mut operator = OperatorClient::new(channel.clone()).max_decoding_message_size(MAX_REPLY_BYTES);
-        let fleet =
-            self.answer(&self.supervisor, operator.poll_fleet(self.request(GetFleetRequest {}))).await;
+        let fleet = self.ask(operator.poll_fleet(self.request(GetFleetRequest {}))).await;
         fleet.is_ok_and(|fleet| fleet.nodes.iter().flat_map(|node| &node.info).any(is_part_of_up))
     }
 
@@ -320,10 +319,8 @@ impl Session {
         // `connect_timeout` does not cover a listener that accepts the connection and then stays silent.
         let Ok(connected) = tokio::time::timeout(timeout + GRACE, Box::pin(connect)).await else {
             let within = humantime::format_duration(timeout);
-            return Err(Failure::new(
-                Exit::Unreachable,
-                format!("cannot reach {address}: no connection within {within}"),
-            ));
+            let why = format!("cannot reach {address}: no connection within {within}");
+            return Err(Failure::new(Exit::Unreachable, why));
         };
         let channel = connected.map_err(|e| Failure::unreachable(address, &e))?;
         // People have no daemon that renews their certificates. If the supervisor refuses, the command itself says why.
@@ -364,6 +361,17 @@ impl Session {
         Err(Failure { message: format!("{} (--timeout is {waited})", failure.message), ..failure })
     }
 
+    /// Like [`answer`](Self::answer), for a call to the supervisor.
+    ///
+    /// # Errors
+    /// The error of the supervisor, or a timeout.
+    pub fn ask<T>(
+        &self,
+        call: impl Future<Output = Result<Response<T>, Status>>,
+    ) -> impl Future<Output = Result<T, Failure>> {
+        self.answer(&self.supervisor, call)
+    }
+
     /// Reads a stream of the supervisor to its end, at most for `--timeout`.
     ///
     /// # Errors
@@ -373,7 +381,7 @@ impl Session {
         opened: impl Future<Output = Result<Response<Streaming<T>>, Status>>,
     ) -> Result<Vec<T>, Failure> {
         let all = async { Ok(Response::new(opened.await?.into_inner().try_collect().await?)) };
-        self.answer(&self.supervisor, all).await
+        self.ask(all).await
     }
 
     /// Shows what comes on a stream of the supervisor, until the connection is lost. Returns why it was.

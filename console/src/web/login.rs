@@ -19,10 +19,7 @@ use tonic::body::Body;
 use wardkeep_proto::sync::Mutex;
 use wardkeep_server::web_port::{Origin, plain};
 
-use crate::operator::{
-    exit::{Exit, Failure},
-    out::Out,
-};
+use crate::operator::{exit::Failure, out::Out};
 
 pub(super) fn secret() -> String {
     uuid::Uuid::new_v4().simple().to_string()
@@ -70,9 +67,7 @@ fn print(out: &Out, address: &str, secret: &str) -> Result<String, Failure> {
 pub(super) fn print_link_in(folder: &Path, address: &str, out: &Out) -> Result<(), Failure> {
     let secret = secret();
     let written = std::fs::write(folder.join(&secret), "");
-    written.map_err(|error| {
-        Failure::new(Exit::Failed, format!("cannot write to {}: {error}", folder.display()))
-    })?;
+    written.map_err(|error| Failure::failed(format!("cannot write to {}: {error}", folder.display())))?;
     print(out, address, &secret).map(drop)
 }
 

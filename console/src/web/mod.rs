@@ -41,10 +41,7 @@ use wardkeep_server::{
 
 use self::{login::Login, site::Site};
 use crate::{
-    operator::{
-        exit::{Exit, Failure},
-        session::Session,
-    },
+    operator::{exit::Failure, session::Session},
     project,
     source::{Source, Supervisor},
 };
@@ -111,12 +108,8 @@ pub async fn run(session: Session, port: Option<u16>, open: bool) -> Result<(), 
         return login::print_link_in(&links, &address, &session.out);
     }
     let port = port.unwrap_or(0);
-    let cannot = |error| {
-        Failure::new(
-            Exit::Failed,
-            format!("cannot listen on port {port}: {error}; choose another with --port"),
-        )
-    };
+    let cannot =
+        |error| Failure::failed(format!("cannot listen on port {port}: {error}; choose another with --port"));
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.map_err(cannot)?;
     let login = Arc::new(Login::new(listener.local_addr().map_err(cannot)?, session.out, open));
     session.out.progress(&format!(

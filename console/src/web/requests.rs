@@ -21,11 +21,7 @@ use wardkeep_report::{
 use super::page::{self, Page, facts, link, state, table, text};
 use crate::{
     memo::Shared,
-    operator::{
-        error_text::MATCHED_BY_TIME,
-        exit::{Exit, Failure},
-        request_text,
-    },
+    operator::{error_text::MATCHED_BY_TIME, exit::Failure, request_text},
     source::{MOST, Source},
     summary::reason,
 };
@@ -140,7 +136,7 @@ pub(super) async fn one(source: &Source, id: &str) -> Result<Page, Failure> {
     let found = with_id(source, id).await?;
     // The calls that were made for a request, or within a trace, have its ID too.
     let record = match &found.requests[..] {
-        [] => return Err(Failure::new(Exit::NotFound, "No request with this ID is remembered.")),
+        [] => return Err(Failure::not_found("No request with this ID is remembered.")),
         [only] => Some(only),
         several => several.iter().find(|it| it.id == id),
     };

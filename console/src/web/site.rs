@@ -143,7 +143,7 @@ impl Site {
                 "request" => requests::one(source, name).await,
                 "calls" => records::calls(source, name).await,
                 "find" => records::matches(source, name).await,
-                _ => Err(Failure::new(Exit::NotFound, "There is no such page.")),
+                _ => Err(Failure::not_found("There is no such page.")),
             };
             let Err(why) = page else { return page };
             match why.exit {

@@ -187,7 +187,7 @@ pub(crate) async fn confirm(change: &Change, action: &str, targets: &[String]) -
     match answer.unwrap_or_else(|panic| Err(panic.into())) {
         Ok(true) => Ok(()),
         Ok(false) => Err(Failure::usage("not confirmed; nothing was changed")),
-        Err(e) => Err(Failure::new(Exit::Failed, format!("cannot ask: {e}"))),
+        Err(e) => Err(Failure::failed(format!("cannot ask: {e}"))),
     }
 }
 

@@ -107,7 +107,7 @@ pub(crate) async fn run(session: &Session, command: &ConfigCommand) -> Result<Ex
             // A rejected release can be tried again.
             force: *force || *trial && dry_run,
         });
-        session.answer(&session.supervisor, operator.clone().apply_config(request)).await
+        session.ask(operator.clone().apply_config(request)).await
     };
     if targets.is_empty() {
         change::name_missing_nodes(session, change::missing_nodes(&fleet));
@@ -237,7 +237,7 @@ fn choose(fleet: &Fleet, wanted: &[String]) -> Result<Vec<String>, Failure> {
         targets.extend(nodes.map(|node| name_of(node).to_owned()));
         if targets.is_empty() {
             let none = "neither the supervisor nor a connected node has a configuration file";
-            return Err(Failure::new(Exit::NotFound, none));
+            return Err(Failure::not_found(none));
         }
     }
     Ok(targets)

@@ -88,7 +88,7 @@ async fn process_of(data: &Path) -> Result<Started, Failure> {
         sleep(LOOK_INTERVAL).await;
     }
     let why = "it may run in a container";
-    Err(Failure::new(Exit::Failed, format!("cannot find the process of `up`: {why}; send it SIGTERM")))
+    Err(Failure::failed(format!("cannot find the process of `up`: {why}; send it SIGTERM")))
 }
 
 async fn tell_progress(session: &Session) -> std::convert::Infallible {

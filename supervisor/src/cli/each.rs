@@ -141,8 +141,7 @@ impl Signals {
             std::process::exit(Exit::Interrupted.number().into())
         };
         drop(thread::Builder::new().name("wardkeep-signal".into()).spawn::<_, Option<()>>(last_resort));
-        let catch =
-            |kind| signal(kind).map_err(|e| Failure::new(Exit::Failed, format!("cannot catch signals: {e}")));
+        let catch = |kind| signal(kind).map_err(|e| Failure::failed(format!("cannot catch signals: {e}")));
         let ignored = Process::myself().and_then(|us| us.status()).map_or(u64::MAX, |status| status.sigign);
         let hangup = Some(SignalKind::hangup()).filter(|kind| ignored >> (kind.as_raw_value() - 1) & 1 == 0);
         let (interrupt, terminate) = (catch(SignalKind::interrupt())?, catch(SignalKind::terminate())?);

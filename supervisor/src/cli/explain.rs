@@ -67,10 +67,7 @@ pub(crate) async fn run(session: &Session, args: &ExplainArgs) -> Result<Exit, F
     let story = narrative::story(&events, is_ward);
     let stall = match last_stall(&events).filter(|_| is_ward) {
         // Its record may not have arrived yet.
-        Some(id) => session
-            .answer(&session.supervisor, operator.get_error(session.request(GetErrorRequest { id })))
-            .await
-            .ok(),
+        Some(id) => session.ask(operator.get_error(session.request(GetErrorRequest { id }))).await.ok(),
         None => None,
     };
     let stall = stall.filter(|error| !error.activities.is_empty());

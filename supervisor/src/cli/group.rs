@@ -3,11 +3,14 @@
 use std::cmp::Reverse;
 
 use serde_json::json;
-use wardkeep_console::operator::{
-    exit::{Exit, Failure},
-    resolve,
-    session::{Session, actor},
-    table::{Table, state_cell},
+use wardkeep_console::{
+    action::group_request,
+    operator::{
+        exit::{Exit, Failure},
+        resolve,
+        session::Session,
+        table::{Table, state_cell},
+    },
 };
 use wardkeep_proto::v1::{AutoShutdown, Escalate, Fleet, Group, GroupRequest, GroupSpec};
 use wardkeep_report::{
@@ -46,14 +49,8 @@ pub(crate) async fn run(session: &Session, command: &GroupCommand) -> Result<Exi
             confirm(change, "start group", &[shown]).await?;
             let operation = Operation::new("start_group", "starting group", change);
             change::each(session, operation, std::slice::from_ref(&name), async |_| {
-                let request = session.request(GroupRequest {
-                    group: name.clone(),
-                    reason: change.reason.clone(),
-                    detach: change.detach,
-                    actor: actor(),
-                });
-                let outcome =
-                    session.answer(&session.supervisor, operator.clone().start_group(request)).await?;
+                let request = GroupRequest { detach: change.detach, ..group_request(&name, &change.reason) };
+                let outcome = session.ask(operator.clone().start_group(session.request(request))).await?;
                 let started = count(outcome.started.len(), "ward");
                 let done = if change.detach { "start requested for" } else { "started" };
                 let after = (!change.detach).then(|| outcome.started.iter().map(documents::ward).collect());

@@ -94,7 +94,7 @@ pub(crate) fn run(out: &Out) -> Result<Exit, Failure> {
         io::ErrorKind::AlreadyExists => {
             Failure::usage(format!("{name} exists already; edit it, and run `wardkeep up`"))
         }
-        _ => Failure::new(Exit::Failed, format!("cannot write {name}: {error}")),
+        _ => Failure::failed(format!("cannot write {name}: {error}")),
     };
     let (contents, next) = contents()?;
     let written = File::create_new(FILE).and_then(|mut file| file.write_all(contents.as_bytes()));

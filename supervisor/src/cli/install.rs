@@ -37,7 +37,7 @@ fn write_into(dir: &Path, write: impl FnOnce() -> io::Result<()>) -> Result<Exit
         Err(error) => {
             let why =
                 format!("cannot write into {}: {error}; name a folder that you may write to", dir.display());
-            Err(Failure::new(Exit::Failed, why))
+            Err(Failure::failed(why))
         }
     }
 }

@@ -119,7 +119,7 @@ fn chosen<'a>(fleet: &'a Fleet, args: &LogsArgs, name: Option<&str>) -> Result<V
             names::path(ward),
             ward.node
         ))),
-        None => Err(Failure::new(Exit::NotFound, "there is no process ward; see the logs of the nodes")),
+        None => Err(Failure::not_found("there is no process ward; see the logs of the nodes")),
     }
 }
 

@@ -69,13 +69,10 @@ pub(crate) async fn in_directory(session: &Session, wanted: &str, method: &str) 
     if offering.is_empty() {
         let offers = view.members.iter().flat_map(|m| &m.offers);
         if let Some(any) = offers.clone().find(|offer| offer.service == ANY_SERVICE) {
-            return Err(Failure::new(
-                Exit::NotFound,
-                format!(
-                    "the types of {wanted} are not known: ward {} has no reflection; start it with `wardkeep up --proto FILE`, or with `proto` in its `serve`",
-                    any.ward
-                ),
-            ));
+            return Err(Failure::not_found(format!(
+                "the types of {wanted} are not known: ward {} has no reflection; start it with `wardkeep up --proto FILE`, or with `proto` in its `serve`",
+                any.ward
+            )));
         }
         return Err(resolve::not_found("service", wanted, offers.map(|o| &o.service)));
     }

@@ -45,7 +45,7 @@ pub(crate) mod ward;
 
 use clap::{CommandFactory as _, FromArgMatches as _, error::ErrorKind, parser::ValueSource};
 use futures_util::future::LocalBoxFuture;
-use wardkeep_console::operator::{out, session::Session};
+use wardkeep_console::operator::session::Session;
 
 pub use crate::cli::args::Cli;
 use crate::cli::args::{Command, JobCommand, words};
@@ -64,29 +64,22 @@ pub fn read() -> Result<Cli, Exit> {
     let parsed = parsed.and_then(|given| {
         let mut cli = Cli::from_arg_matches(&given)?;
         cli.global.timeout_is_given = given.value_source("timeout") == Some(ValueSource::CommandLine);
-        Ok(cli)
+        Ok(cli.settled())
     });
-    match parsed {
-        Ok(cli) => Ok(cli.settled()),
-        Err(e) if matches!(e.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) => {
+    parsed.map_err(|error| {
+        let is_asked_for = matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion);
+        if is_asked_for || !wants_json(std::env::args()) {
             // The reader may close the pipe early: `wardkeep --help | head`.
-            let _ = e.print();
-            Err(Exit::Ok)
+            let _ = error.print();
+            return if is_asked_for { Exit::Ok } else { Exit::Usage };
         }
-        Err(e) => {
-            if wants_json(std::env::args()) {
-                let text = match e.kind() {
-                    ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => "a command is missing".to_owned(),
-                    _ => e.to_string(),
-                };
-                let first = text.lines().next().unwrap_or_default();
-                out::report(&Failure::usage(first.trim_start_matches("error: ")), true);
-            } else {
-                let _ = e.print();
-            }
-            Err(Exit::Usage)
-        }
-    }
+        let text = match error.kind() {
+            ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => "a command is missing".to_owned(),
+            _ => error.to_string(),
+        };
+        let first = text.lines().next().unwrap_or_default();
+        fail(Failure::usage(first.trim_start_matches("error: ")), true)
+    })
 }
 
 /// Guesses whether `-o json` was given, for a command line that clap could not parse.
@@ -113,9 +106,7 @@ pub fn run(cli: Cli) -> LocalBoxFuture<'static, Exit> {
             // Polled first, because a change that is interrupted has more to say.
             biased;
             ended = dispatch(cli) => ended,
-            _ = tokio::signal::ctrl_c(), if !ends_itself => {
-                Err(Failure::new(Exit::Interrupted, "interrupted"))
-            }
+            _ = tokio::signal::ctrl_c(), if !ends_itself => Err(Failure::interrupted()),
         };
         ended.unwrap_or_else(|failure| fail(failure, json))
     })

@@ -9,15 +9,14 @@ use wardkeep_console::operator::{
 use wardkeep_proto::v1::Fleet;
 use wardkeep_report::{
     format::quoted,
-    names::{name_of, path, short_name},
+    names::{name_of, path, replicas},
 };
 
 use crate::cli::{
-    args::{
-        DrainLimit, ErrorCommand, GroupCommand, NodeCommand, Target, Verb, WardCommand, WardRestart,
-        WardTarget, list::OfNodes,
-    },
-    error, group, node, ward,
+    args::{DrainLimit, ErrorCommand, GroupCommand, Target, Verb, WardTarget, list::OfNodes},
+    change::Pace,
+    error, group, node,
+    ward::{self, Action},
 };
 
 /// Finds out what the name belongs to, and runs the matching command.
@@ -26,34 +25,32 @@ use crate::cli::{
 /// Fails if the supervisor does not answer, if the name is not known, or if the command fails.
 pub(crate) async fn run(session: &Session, verb: &Verb) -> Result<Exit, Failure> {
     let (_, fleet) = session.fleet().await?;
-    let command = match verb {
-        Verb::Show { name } => return show(session, &fleet, name.clone()).await,
-        Verb::Start(target) => WardCommand::Start(wards(&fleet, target, "start")?),
-        Verb::Stop(target) => WardCommand::Stop(wards(&fleet, target, "stop")?),
-        Verb::Restart(target) => match first_node(&fleet, target)? {
-            None => WardCommand::Restart(WardRestart {
-                target: as_wards(target),
-                together: false,
-                force: false,
-                stop_first: false,
-            }),
-            Some(_) => {
-                let (nodes, change, drain) =
-                    (target.names.clone(), target.change.clone(), DrainLimit::default());
-                let restart = NodeCommand::Restart {
-                    nodes,
-                    all: false,
-                    batch: 1,
-                    pause: None,
-                    keep_drain: false,
-                    change,
-                    drain,
-                };
-                return node::run(session, &restart).await;
-            }
-        },
+    let (action, target) = match verb {
+        Verb::Show { name } => return show(session, &fleet, name).await,
+        Verb::Start(target) => (Action::Start, target),
+        Verb::Stop(target) => (Action::Stop, target),
+        Verb::Restart(target) => {
+            (Action::Restart { together: false, force: false, stop_first: false }, target)
+        }
     };
-    ward::run(session, &command).await
+    let Target { names, change } = target;
+    let Some(node) = first_node(&fleet, target)? else {
+        let wards =
+            WardTarget { wards: names.clone(), all: false, of: OfNodes::default(), change: change.clone() };
+        return ward::change_wards(session, action, &wards).await;
+    };
+
+    let (verb, instead, does) = match action {
+        Action::Start => ("start", "restart", "starts it again, through its launcher if it has one"),
+        Action::Stop => ("stop", "drain", "takes it out of service"),
+        _ => {
+            let restart = node::Action::Restart { keep_drain: false };
+            let drain = DrainLimit::default();
+            return node::change_nodes(session, restart, names, change, &drain, Pace::default()).await;
+        }
+    };
+    let remedy = format!("`wardkeep node {instead} {}` {does}", quoted(&node));
+    Err(Failure::usage(format!("{node} is a node, and `{verb}` is for wards; {remedy}")))
 }
 
 /// The first node among the targets of a change. `None`: they are wards. They are never both.
@@ -64,7 +61,7 @@ fn first_node(fleet: &Fleet, target: &Target) -> Result<Option<String>, Failure>
             Subject::Ward(ward) => wards.push(path(ward)),
             Subject::Node(node) => {
                 let name = name_of(node);
-                if let Some(ward) = fleet.wards.iter().find(|ward| short_name(ward) == name) {
+                if let Some(ward) = replicas(fleet, name).next() {
                     return Err(Failure::usage(format!(
                         "{name:?} is a node and a ward; use `wardkeep node restart {}` or `wardkeep ward restart {}`",
                         quoted(name),
@@ -83,44 +80,17 @@ fn first_node(fleet: &Fleet, target: &Target) -> Result<Option<String>, Failure>
     }
 }
 
-/// The targets of a change, which are known to be wards.
-fn as_wards(target: &Target) -> WardTarget {
-    WardTarget {
-        wards: target.names.clone(),
-        all: false,
-        of: OfNodes::default(),
-        change: target.change.clone(),
-    }
-}
-
-/// The targets of a change, which must be wards.
-fn wards(fleet: &Fleet, target: &Target, verb: &str) -> Result<WardTarget, Failure> {
-    let Some(node) = first_node(fleet, target)? else {
-        return Ok(as_wards(target));
-    };
-    let (instead, does) = match verb {
-        "stop" => ("drain", "takes it out of service"),
-        _ => ("restart", "starts it again, through its launcher if it has one"),
-    };
-    Err(Failure::usage(format!(
-        "{node} is a node, and `{verb}` is for wards; `wardkeep node {instead} {}` {does}",
-        quoted(&node)
-    )))
-}
-
-async fn show(session: &Session, fleet: &Fleet, name: String) -> Result<Exit, Failure> {
+async fn show(session: &Session, fleet: &Fleet, name: &str) -> Result<Exit, Failure> {
     let may_be_id = name.len() >= 8 && name.chars().all(|c| c.is_ascii_hexdigit() || matches!(c, '-' | '…'));
-    match resolve::subject(fleet, &name) {
-        Ok(Subject::Node(_)) => node::run(session, &NodeCommand::Show { node: name }).await,
-        Ok(Subject::Ward(_)) => ward::run(session, &WardCommand::Show { ward: name }).await,
-        Err(_) if fleet.wards.iter().any(|ward| short_name(ward) == name) => {
-            ward::run(session, &WardCommand::Show { ward: name }).await
-        }
+    match resolve::subject(fleet, name) {
+        Ok(Subject::Node(_)) => node::show(session, name).await,
+        Ok(Subject::Ward(_)) => ward::show(session, name).await,
+        Err(_) if replicas(fleet, name).next().is_some() => ward::show(session, name).await,
         Err(failure) if failure.exit != Exit::NotFound => Err(failure),
-        Err(_) if resolve::group(fleet, &name).is_ok() => {
-            group::run(session, &GroupCommand::Show { group: name }).await
+        Err(_) if resolve::group(fleet, name).is_ok() => {
+            group::run(session, &GroupCommand::Show { group: name.to_owned() }).await
         }
-        Err(_) if may_be_id => error::run(session, &ErrorCommand::Show { id: name }).await,
+        Err(_) if may_be_id => error::run(session, &ErrorCommand::Show { id: name.to_owned() }).await,
         Err(failure) => Err(failure),
     }
 }

@@ -7,20 +7,24 @@ use std::{collections::BTreeSet, time::Duration};
 
 use serde_json::{Value as Json, json};
 use tokio::time::{Instant, sleep};
-use wardkeep_console::operator::{
-    exit::{Exit, Failure},
-    node_table::{details, table},
-    resolve,
-    session::{Session, actor},
-    ward_table,
+use wardkeep_console::{
+    action::node_request,
+    operator::{
+        exit::{Exit, Failure},
+        node_table::{details, table},
+        resolve,
+        session::Session,
+        ward_table,
+    },
 };
 use wardkeep_proto::{
     duration,
-    v1::{Fleet, Node, NodeInfo, NodeOutcome, NodeRequest, Ward},
+    v1::{Fleet, Node, NodeInfo, NodeOutcome, NodeRequest},
 };
 use wardkeep_report::{
     format::{count, now, short_id},
     names::{self, name_of, wards_of},
+    services::offered,
     upgrades::is_part_of_up,
 };
 use wardkeep_server::wire::EXTRA_STOP_TIME;
@@ -33,11 +37,19 @@ use crate::cli::{
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Action {
+pub(super) enum Action {
     Restart { keep_drain: bool },
     Drain,
     Undrain,
     Forget,
+}
+
+impl DrainLimit {
+    /// How long the work on a node may take to finish.
+    fn time(&self, fleet: &Fleet, node: &str) -> Duration {
+        let graces = wards_of(fleet, node).iter().map(change::grace).max().unwrap_or_default();
+        self.drain_timeout.unwrap_or(graces + EXTRA_STOP_TIME)
+    }
 }
 
 /// Runs a subcommand of `node`.
@@ -76,7 +88,7 @@ async fn ls(session: &Session, list: &ListArgs) -> Result<Exit, Failure> {
     )
 }
 
-async fn show(session: &Session, wanted: &str) -> Result<Exit, Failure> {
+pub(super) async fn show(session: &Session, wanted: &str) -> Result<Exit, Failure> {
     let (_, fleet) = session.fleet().await?;
     let (out, now) = (&session.out, now(&fleet));
     let node = resolve::node(&fleet, wanted)?;
@@ -94,7 +106,7 @@ async fn show(session: &Session, wanted: &str) -> Result<Exit, Failure> {
     out.result(&document, [name_of(node)], &text)
 }
 
-async fn change_nodes(
+pub(super) async fn change_nodes(
     session: &Session,
     action: Action,
     wanted: &[String],
@@ -113,7 +125,7 @@ async fn change_nodes(
         (names, _) => names.iter().map(|name| resolve::node(&fleet, name)).collect::<Result<_, _>>()?,
     };
     if nodes.is_empty() {
-        return Err(Failure::new(Exit::NotFound, "no node has left"));
+        return Err(Failure::not_found("no node has left"));
     }
     let mut seen = BTreeSet::new();
     nodes.retain(|node| seen.insert(name_of(node)));
@@ -129,33 +141,26 @@ async fn change_nodes(
     let names: Vec<_> = nodes.iter().map(|node| name_of(node).to_owned()).collect();
     change::each(session, operation, &names, async |i| {
         let (mut operator, node) = (operator.clone(), &names[i]);
-        let graces = wards_of(&fleet, node).iter().map(change::grace).max().unwrap_or_default();
-        let session = session.granting(match action {
-            Action::Restart { .. } if !change.detach => {
-                drain.drain_timeout.unwrap_or(graces + EXTRA_STOP_TIME)
-            }
-            _ => Duration::ZERO,
-        });
+        let waits = matches!(action, Action::Restart { .. }) && !change.detach;
+        let session = session.granting(if waits { drain.time(&fleet, node) } else { Duration::ZERO });
         let request = session.request(NodeRequest {
             keep_drain: action == Action::Restart { keep_drain: true },
-            node: node.clone(),
-            reason: change.reason.clone(),
             detach: change.detach,
-            actor: actor(),
             drain_timeout: drain.drain_timeout.map(duration),
+            ..node_request(node, &change.reason)
         });
-        let address = &session.supervisor;
+
         let outcome = match action {
             Action::Restart { .. } => {
                 let local = LocalProcess::of(nodes[i]).filter(|_| !change.detach);
                 tokio::select! {
-                    outcome = session.answer(address, operator.restart_node(request)) => outcome?,
+                    outcome = session.ask(operator.restart_node(request)) => outcome?,
                     failure = new_build::failure(local) => return Err(failure),
                 }
             }
-            Action::Drain => session.answer(address, operator.drain_node(request)).await?,
-            Action::Undrain => session.answer(address, operator.undrain_node(request)).await?,
-            Action::Forget => session.answer(address, operator.forget_node(request)).await?,
+            Action::Drain => session.ask(operator.drain_node(request)).await?,
+            Action::Undrain => session.ask(operator.undrain_node(request)).await?,
+            Action::Forget => session.ask(operator.forget_node(request)).await?,
         };
         let left = match (action, change.detach, drain.drain_timeout) {
             (Action::Drain, false, Some(time)) => calls_end(&session, node, time).await?,
@@ -184,15 +189,13 @@ fn all_to_restart<'a>(session: &Session, fleet: &'a Fleet) -> Result<Vec<&'a Nod
     let why =
         "it is part of `wardkeep up`; use `wardkeep upgrade` for a new wardkeep, or `wardkeep ward restart`";
     let skipped = Vec::from_iter(of_up.iter().map(|node| name_of(node)));
-    match (nodes.is_empty(), skipped.is_empty()) {
-        (true, true) => return Err(Failure::new(Exit::NotFound, "no node is connected to the supervisor")),
-        (true, false) => {
-            return Err(Failure::usage(format!("{}: not restarted, because {why}", resolve::list(skipped))));
-        }
-        (false, _) => {
-            skipped.iter().for_each(|name| session.out.note(&format!("left out: {name}, because {why}")))
-        }
+    if nodes.is_empty() && skipped.is_empty() {
+        return Err(Failure::not_found("no node is connected to the supervisor"));
     }
+    if nodes.is_empty() {
+        return Err(Failure::usage(format!("{}: not restarted, because {why}", resolve::list(skipped))));
+    }
+    skipped.iter().for_each(|name| session.out.note(&format!("left out: {name}, because {why}")));
     let is_skipped = |name: &&str| !nodes.iter().any(|node| name_of(node) == *name);
     change::name_missing_nodes(session, missing.iter().copied().filter(is_skipped));
     Ok(nodes)
@@ -203,8 +206,8 @@ async fn calls_end(session: &Session, node: &str, within: Duration) -> Result<St
     let until = Instant::now() + within;
     loop {
         let (_, fleet) = session.fleet().await?;
-        let serves = |ward: &&Ward| ward.spec.as_ref().is_some_and(|spec| !spec.services.is_empty());
-        let busy: u64 = wards_of(&fleet, node).iter().filter(serves).map(|ward| ward.work_in_progress).sum();
+        let serving = wards_of(&fleet, node).iter().filter(|ward| !offered(ward).is_empty());
+        let busy: u64 = serving.map(|ward| ward.work_in_progress).sum();
         if busy == 0 {
             return Ok(String::new());
         }
@@ -243,7 +246,7 @@ fn effect(action: Action, outcome: &NodeOutcome) -> Result<String, Failure> {
             match (before.draining, after.draining) {
                 (true, false) if keep_drain => {
                     let why = "it has restarted, but could not keep its drain; drain it again";
-                    return Err(Failure::new(Exit::Failed, why));
+                    return Err(Failure::failed(why));
                 }
                 (true, false) => {
                     line += "; its drain has ended, so it takes calls again (--keep-drain keeps it)"
@@ -256,7 +259,7 @@ fn effect(action: Action, outcome: &NodeOutcome) -> Result<String, Failure> {
         (Action::Forget, _, None) => "forgotten",
         (Action::Drain, _, Some(after)) if after.draining => "drained",
         (Action::Undrain, _, Some(after)) if !after.draining => "back in service",
-        _ => return Err(Failure::new(Exit::Failed, "the supervisor's reply does not show the change")),
+        _ => return Err(Failure::failed("the supervisor's reply does not show the change")),
     };
     Ok(done.to_owned())
 }
@@ -265,7 +268,7 @@ fn restarted(before: &NodeInfo, after: &NodeInfo) -> Result<String, Failure> {
     let boot = short_id(&after.boot_id);
     if before.boot_id == after.boot_id {
         let why = "its boot ID has not changed, so it was not restarted";
-        return Err(Failure::new(Exit::Failed, why));
+        return Err(Failure::failed(why));
     }
     if before.boot_id.is_empty() {
         return Ok(format!("started, pid {}, boot {boot}", after.pid));

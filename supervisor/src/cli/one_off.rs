@@ -43,7 +43,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     };
     let folder = if is_up { &started.folder } else { &started.named_folder };
     std::env::set_current_dir(folder)
-        .map_err(|error| Failure::new(Exit::Failed, format!("cannot enter {}: {error}", folder.display())))?;
+        .map_err(|error| Failure::failed(format!("cannot enter {}: {error}", folder.display())))?;
 
     let inherited = if is_up { variables_of_up(&started) } else { HashMap::new() };
     let ward = args.ward.strip_prefix(&format!("{}/", started.node)).unwrap_or(&args.ward);
@@ -52,17 +52,14 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
         args.command.split_first().ok_or_else(|| Failure::usage("name a command after --"))?;
     let stored = StoredReleases::new(started.releases.clone(), &started.node, &started.stored_as, is_up);
     let command = stored.command(ward, &program, released_with.as_deref(), (path, words));
-    let mut command = command.map_err(|why| Failure::new(Exit::Failed, why))?;
+    let mut command = command.map_err(Failure::failed)?;
 
     let is_set =
         |name: &OsString| command.get_envs().any(|(it, _)| it == name) || std::env::var_os(name).is_some();
     let missing = Vec::from_iter(inherited.into_iter().filter(|(name, _)| !is_set(name)));
     command.envs(missing);
     if let Some(dir) = command.get_current_dir().filter(|dir| !dir.is_dir()) {
-        return Err(Failure::new(
-            Exit::Failed,
-            format!("the folder of {} is gone: {}", args.ward, dir.display()),
-        ));
+        return Err(Failure::failed(format!("the folder of {} is gone: {}", args.ward, dir.display())));
     }
     cannot_start(path, &command.exec())
 }
@@ -92,7 +89,7 @@ fn started_in(data: &Data) -> Result<Started, Failure> {
         return Err(belongs_to_another(&data.dir));
     }
     let why = "an earlier release of wardkeep has run this project; run `wardkeep upgrade`, or `wardkeep up`";
-    Started::read(&data.dir).ok_or_else(|| Failure::new(Exit::Failed, why))
+    Started::read(&data.dir).ok_or_else(|| Failure::failed(why))
 }
 
 /// Programs inherit these, for example from an `EnvironmentFile` of systemd.

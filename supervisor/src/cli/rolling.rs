@@ -63,10 +63,10 @@ pub(super) async fn until_scaled(
             return Ok(());
         }
         if copies.wanted == wanted && copies.cannot_start {
-            return Err(Failure::new(
-                Exit::Failed,
-                format!("{ward}: {}; its other copies go on", one_line(&copies.problem)),
-            ));
+            return Err(Failure::failed(format!(
+                "{ward}: {}; its other copies go on",
+                one_line(&copies.problem)
+            )));
         }
 
         if !copies.notice.is_empty() && copies.notice != told {

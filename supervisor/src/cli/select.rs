@@ -52,7 +52,7 @@ impl OfNodes {
         for label in &self.label {
             chosen.retain(|node| has_label(node, label));
             if chosen.is_empty() {
-                return Err(Failure::new(Exit::NotFound, format!("no node has the label {label:?}")));
+                return Err(Failure::not_found(format!("no node has the label {label:?}")));
             }
         }
         Ok(Some(chosen.into_iter().map(name_of).collect()))

@@ -56,7 +56,7 @@ pub(crate) async fn authority(session: &Session, args: &StoreArgs) -> Result<Aut
 async fn open_for(tls_dir: &Path, args: &StoreArgs) -> Result<(Option<SharedStore>, AuthorityFile), Failure> {
     let Some(url) = &args.store else { return Ok((None, AuthorityFile::of(tls_dir))) };
     let failed = |error: Error| match error.reason() {
-        "STORE" => Failure::new(Exit::Failed, error.to_string()),
+        "STORE" => Failure::failed(error.to_string()),
         _ => Failure::usage(error.to_string()),
     };
     let store = SharedStore::open(url, args.store_password_file.as_deref()).await.map_err(failed)?;
@@ -96,7 +96,7 @@ pub(crate) async fn run(session: &Session, command: &StoreCommand) -> Result<Exi
         let place = data_dir.as_deref().map_or_else(|| authority.path(), Path::to_owned);
         let failed = |why: StoreError| {
             let what = if imports { "nothing was imported into" } else { "cannot export" };
-            Failure::new(Exit::Failed, format!("{what} {}: {why}", place.display()))
+            Failure::failed(format!("{what} {}: {why}", place.display()))
         };
         let stores = stores.map_err(failed)?;
         let progress = |rows| session.out.progress(&format!("{rows} rows ..."));
@@ -104,7 +104,7 @@ pub(crate) async fn run(session: &Session, command: &StoreCommand) -> Result<Exi
         if imports { transfer.import(stores, no_hold) } else { transfer.export(stores, stopped) }
             .map_err(failed)?
     };
-    spawn_blocking(transfer).await.map_err(|why| Failure::new(Exit::Failed, why.to_string()))?
+    spawn_blocking(transfer).await.map_err(|why| Failure::failed(why.to_string()))?
 }
 
 /// A data directory that no supervisor uses. An export leaves this for its import, which can then tell a move from a

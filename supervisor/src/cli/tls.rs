@@ -78,7 +78,7 @@ pub(super) fn existing(file: &AuthorityFile) -> Result<&AuthorityFile, Failure> 
             ),
             _ => format!("{} has no authority; create one with `wardkeep tls init`", file.path().display()),
         };
-        Failure::new(Exit::NotFound, why)
+        Failure::not_found(why)
     })
 }
 
@@ -205,12 +205,8 @@ fn ls(session: &Session, file: &AuthorityFile) -> Result<Exit, Failure> {
 }
 
 fn revoke(session: &Session, file: &AuthorityFile, id: &str) -> Result<Exit, Failure> {
-    let missing = || {
-        Failure::new(
-            Exit::NotFound,
-            format!("no token or certificate has the ID {id:?}; see `wardkeep tls ls`"),
-        )
-    };
+    let missing =
+        || Failure::not_found(format!("no token or certificate has the ID {id:?}; see `wardkeep tls ls`"));
     done(session, &change(file, |authority, _| Ok(authority.revoke(id, &actor())))?.ok_or_else(missing)?)
 }
 

@@ -4,16 +4,15 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 use wardkeep_console::{
+    action::node_request,
     operator::{
         exit::{Exit, Failure},
         resolve,
-        session::{Session, actor},
+        session::Session,
     },
     project,
 };
-use wardkeep_proto::v1::{
-    Fleet, Node, NodeRequest, UpgradeOutcome, UpgradeState, upgrades_client::UpgradesClient,
-};
+use wardkeep_proto::v1::{Fleet, Node, UpgradeOutcome, UpgradeState, upgrades_client::UpgradesClient};
 use wardkeep_report::{format::one_line, names::name_of, upgrades};
 
 use crate::cli::{
@@ -47,15 +46,9 @@ pub(super) async fn run(session: &Session, names: &[String], change: &Change) ->
     let knew_defaults = changed_defaults().is_some();
     let exit = change::each(session, operation, &targets, async |index| {
         let name = &targets[index];
-        let request = NodeRequest {
-            node: name.clone(),
-            reason: change.reason.clone(),
-            actor: actor(),
-            ..Default::default()
-        };
+        let request = session.request(node_request(name, &change.reason));
         let mut client = UpgradesClient::new(session.channel(&session.supervisor).await?);
-        let answer =
-            session.answer(&session.supervisor, client.upgrade_node(session.request(request))).await?;
+        let answer = session.ask(client.upgrade_node(request)).await?;
         drop(client);
 
         let node = answer.before.unwrap_or_default();
@@ -104,10 +97,10 @@ fn choose<'a>(session: &Session, fleet: &'a Fleet, names: &[String]) -> Result<V
         session.out.note(&format!("left out: {why}"));
     }
     if able.is_empty() && !missing.is_empty() {
-        return Err(Failure::new(Exit::Failed, "no node is connected; see `wardkeep status`"));
+        return Err(Failure::failed("no node is connected; see `wardkeep status`"));
     }
     if able.is_empty() {
-        return Err(Failure::new(Exit::NotFound, "there are no nodes; to upgrade a proxy, send it SIGUSR2"));
+        return Err(Failure::not_found("there are no nodes; to upgrade a proxy, send it SIGUSR2"));
     }
     // The others have to connect again after the upgrade of their supervisor.
     let leader = fleet.supervisor.as_ref().map(|it| &it.machine);
@@ -136,7 +129,7 @@ pub(super) async fn wait(session: &Session, before: &Node) -> Result<(Node, Stri
     let text = upgrades::outcome(state.outcome(), &state.program, &state.why);
     match state.outcome() {
         UpgradeOutcome::Refused => Err(Failure::usage(text)),
-        UpgradeOutcome::Failed => Err(Failure::new(Exit::Failed, text)),
+        UpgradeOutcome::Failed => Err(Failure::failed(text)),
         _ => Ok((node, text)),
     }
 }
@@ -163,10 +156,7 @@ async fn until_ended(session: &Session, before: &Node) -> Result<Node, Failure> 
         let found = fleet.nodes.into_iter().find(|node| name_of(node) == name_of(before) && node.attending);
         match found {
             Some(node) if pid(&node) != pid(before) => {
-                return Err(Failure::new(
-                    Exit::Failed,
-                    "it has ended meanwhile, and was started again; see its log",
-                ));
+                return Err(Failure::failed("it has ended meanwhile, and was started again; see its log"));
             }
             Some(node) if count(&node) > count(before) => return Ok(node),
             _ => {}

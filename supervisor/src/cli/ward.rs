@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 
 use serde_json::json;
-use wardkeep_console::operator::{
-    exit::{Exit, Failure},
-    request_text, resolve, result_tables,
-    session::{Session, actor},
-    ward_table::{details, table},
+use wardkeep_console::{
+    action::ward_request,
+    operator::{
+        exit::{Exit, Failure},
+        request_text, resolve, result_tables,
+        session::Session,
+        ward_table::{details, table},
+    },
 };
 use wardkeep_proto::v1::{Fleet, Ward, WardOutcome, WardRequest, WardState};
 use wardkeep_report::{
@@ -26,7 +29,7 @@ use crate::cli::{
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Action {
+pub(super) enum Action {
     Start,
     Stop,
     Restart { together: bool, force: bool, stop_first: bool },
@@ -61,12 +64,8 @@ pub(crate) async fn run(session: &Session, command: &WardCommand) -> Result<Exit
         WardCommand::Start(target) => change_wards(session, Action::Start, target).await,
         WardCommand::Stop(target) => change_wards(session, Action::Stop, target).await,
         WardCommand::Restart(WardRestart { target, together, force, stop_first }) => {
-            change_wards(
-                session,
-                Action::Restart { together: *together, force: *force, stop_first: *stop_first },
-                target,
-            )
-            .await
+            let action = Action::Restart { together: *together, force: *force, stop_first: *stop_first };
+            change_wards(session, action, target).await
         }
         WardCommand::Unblock(target) => change_wards(session, Action::Unblock, target).await,
     }
@@ -84,7 +83,7 @@ async fn ls(session: &Session, list: &ListArgs) -> Result<Exit, Failure> {
     )
 }
 
-async fn show(session: &Session, wanted: &str) -> Result<Exit, Failure> {
+pub(super) async fn show(session: &Session, wanted: &str) -> Result<Exit, Failure> {
     let (_, fleet) = session.fleet().await?;
     let wards = Vec::from_iter(replicas(&fleet, wanted));
     if wards.len() > 1 {
@@ -118,10 +117,9 @@ fn show_service(session: &Session, service: &Service<'_>, fleet: &Fleet) -> Resu
     let (name, nodes) = (service.name, count(service.wards.len(), "node"));
     let head = format!("{name} is on {nodes}; for one of them: wardkeep ward show NODE/{}", quoted(name));
     let mut by_release = BTreeMap::<_, Vec<_>>::new();
-    service
-        .wards
-        .iter()
-        .for_each(|ward| by_release.entry(releases::cell(ward)).or_default().push(&ward.node));
+    for ward in &service.wards {
+        by_release.entry(releases::cell(ward)).or_default().push(&ward.node);
+    }
     by_release.remove("");
     let running =
         by_release.into_iter().map(|(release, nodes)| format!("release {release}: {}", list(nodes, 5)));
@@ -130,19 +128,19 @@ fn show_service(session: &Session, service: &Service<'_>, fleet: &Fleet) -> Resu
     let sent_once = spec
         .and_then(|spec| repeats::sent_once(spec, Declaring::of(service.wards.first()?)))
         .map(|it| format!("sent once: {it}"));
-    let lines = [head]
-        .into_iter()
-        .chain(running)
-        .chain(sent_once)
-        .chain(service.failure(now(fleet)))
-        .chain(service.slowness());
+    let troubles = service.failure(now(fleet)).into_iter().chain(service.slowness());
+    let lines = [head].into_iter().chain(running).chain(sent_once).chain(troubles);
     let text = lines.map(|line| out.paragraph(&one_line(&line), 0)).collect::<String>()
         + &request_text::totals_text(fleet, name, out)
         + &result_tables::render(&result_tables::of_service(service), out);
     out.result(&document, service.wards.iter().map(|ward| names::path(ward)), &text)
 }
 
-async fn change_wards(session: &Session, action: Action, target: &WardTarget) -> Result<Exit, Failure> {
+pub(super) async fn change_wards(
+    session: &Session,
+    action: Action,
+    target: &WardTarget,
+) -> Result<Exit, Failure> {
     let (operator, fleet) = session.fleet_to_change().await?;
     let wards = target.find(&fleet)?;
     let (verb, doing) = match action {
@@ -169,20 +167,17 @@ async fn change_wards(session: &Session, action: Action, target: &WardTarget) ->
         let session = session.granting(if stops { change::grace(ward) } else { Default::default() });
         let mut ask = async |session: &Session| {
             let request = session.request(WardRequest {
-                node: ward.node.clone(),
-                ward: names::short_name(ward).to_owned(),
-                reason: change.reason.clone(),
                 detach: change.detach,
-                actor: actor(),
                 force: matches!(action, Action::Restart { force: true, .. }),
                 stop_first: matches!(action, Action::Restart { stop_first: true, .. }),
+                ..ward_request(&ward.node, names::short_name(ward), &change.reason)
             });
-            let address = &session.supervisor;
+
             match action {
-                Action::Start => session.answer(address, operator.start_ward(request)).await,
-                Action::Stop => session.answer(address, operator.stop_ward(request)).await,
-                Action::Restart { .. } => session.answer(address, operator.restart_ward(request)).await,
-                Action::Unblock => session.answer(address, operator.unblock_ward(request)).await,
+                Action::Start => session.ask(operator.start_ward(request)).await,
+                Action::Stop => session.ask(operator.stop_ward(request)).await,
+                Action::Restart { .. } => session.ask(operator.restart_ward(request)).await,
+                Action::Unblock => session.ask(operator.unblock_ward(request)).await,
             }
         };
         let outcome = if ward.copies.is_some() && matches!(action, Action::Start | Action::Restart { .. }) {
@@ -207,7 +202,7 @@ async fn change_wards(session: &Session, action: Action, target: &WardTarget) ->
 /// Describes the effect in a few words. Fails if the ward did not reach the requested state.
 fn effect(action: Action, outcome: &WardOutcome) -> Result<String, Failure> {
     let Some(after) = &outcome.after else {
-        return Err(Failure::new(Exit::Failed, "the supervisor's reply does not show the change"));
+        return Err(Failure::failed("the supervisor's reply does not show the change"));
     };
     let is_wrong = match after.state() {
         _ if action == Action::Unblock => false,
@@ -217,7 +212,7 @@ fn effect(action: Action, outcome: &WardOutcome) -> Result<String, Failure> {
     if is_wrong {
         let note = some(&after.status).map(|status| format!(" ({status})")).unwrap_or_default();
         let state = state_phrase(&word(after.state()));
-        return Err(Failure::new(Exit::Failed, format!("it is {state} now{note}")));
+        return Err(Failure::failed(format!("it is {state} now{note}")));
     }
     let from = outcome.before.as_ref().map(|before| before.incarnation).unwrap_or_default();
     Ok(match action {

@@ -53,7 +53,7 @@ pub(super) async fn review(
 ) -> Result<Review, Failure> {
     let mut client = DeployReviewsClient::new(session.channel(&session.supervisor).await?);
     let request = ReviewRequest { deploy: deploy.id.clone(), accept, actor: actor() };
-    session.answer(&session.supervisor, client.review_deploy(session.request(request))).await
+    session.ask(client.review_deploy(session.request(request))).await
 }
 
 /// None unless the deploy was started with `--diff`.

@@ -99,7 +99,7 @@ impl Follower<'_> {
             let fleet = self.poll().await;
             let Some(deploy) = fleet.deploys.iter().find(|deploy| deploy.id == id) else {
                 let why = "the supervisor has restarted without a history, so the nodes go back; give it a --data-dir";
-                return Err(Failure::new(Exit::Failed, why));
+                return Err(Failure::failed(why));
             };
             self.show_output(deploy).await;
             if deploy.stage() == DeployStage::End {
@@ -130,7 +130,7 @@ impl Follower<'_> {
     async fn poll(&mut self) -> Fleet {
         let session = self.session;
         let polled = self.operator.poll_fleet(session.request(GetFleetRequest {}));
-        match session.answer(&session.supervisor, polled).await {
+        match session.ask(polled).await {
             Ok(fleet) => fleet,
             Err(lost) => {
                 let (operator, fleet) = session.reconnect(&lost).await;

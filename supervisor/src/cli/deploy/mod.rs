@@ -266,5 +266,5 @@ async fn start(session: &Session, request: DeployRequest) -> Result<Deploy, Fail
 
 async fn try_start(session: &Session, request: DeployRequest) -> Result<Deploy, Failure> {
     let mut client = DeploysClient::new(session.channel(&session.supervisor).await?);
-    session.answer(&session.supervisor, client.start_deploy(session.request(request))).await
+    session.ask(client.start_deploy(session.request(request))).await
 }

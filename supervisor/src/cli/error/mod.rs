@@ -58,8 +58,7 @@ pub(crate) async fn run(session: &Session, command: &ErrorCommand) -> Result<Exi
 async fn ls(session: &Session, args: &ErrorListArgs) -> Result<Exit, Failure> {
     let (mut operator, fleet) = session.fleet().await?;
     let request = session.request(ListErrorsRequest {});
-    let ErrorList { mut groups, dropped } =
-        session.answer(&session.supervisor, operator.list_errors(request)).await?;
+    let ErrorList { mut groups, dropped } = session.ask(operator.list_errors(request)).await?;
     if let Some(nodes) = args.of.names(&fleet)? {
         let on_them = |place: &String| place.split('/').next().is_some_and(|node| nodes.contains(node));
         groups.retain(|group| group.places.iter().any(on_them));
@@ -82,7 +81,7 @@ async fn ls(session: &Session, args: &ErrorListArgs) -> Result<Exit, Failure> {
 pub(super) async fn find(session: &Session, id: &str) -> Result<Error, Failure> {
     // Lists add an ellipsis to a short ID. It may be pasted.
     let request = session.request(GetErrorRequest { id: id.trim_end_matches('…').to_owned() });
-    session.answer(&session.supervisor, session.operator().await?.get_error(request)).await
+    session.ask(session.operator().await?.get_error(request)).await
 }
 
 fn table(groups: &[ErrorGroup], out: &Out, now: DateTime<Utc>) -> Table {

@@ -36,7 +36,7 @@ pub(crate) fn run(error: &Error, exe: &Path, out: &Out) -> Result<Exit, Failure>
     let frames: Vec<_> = hop.frames.iter().map(named).collect();
     if frames.iter().all(|(_, function)| function.is_none()) {
         let line = format!("{} is the right build, but it is stripped, too", exe.display());
-        return Err(Failure::new(Exit::Failed, line));
+        return Err(Failure::failed(line));
     }
     let mut table = Table::new(["ADDRESS", "FUNCTION"]);
     for (address, function) in &frames {

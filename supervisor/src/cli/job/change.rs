@@ -36,8 +36,8 @@ pub(super) async fn run(
         let request =
             session.request(v1::JobRequest { id: id.trim_end_matches('…').to_owned(), actor: actor() });
         let job = match action {
-            JobAction::Retry => session.answer(&session.supervisor, client.retry_job(request)).await?,
-            _ => session.answer(&session.supervisor, client.cancel_job(request)).await?,
+            JobAction::Retry => session.ask(client.retry_job(request)).await?,
+            _ => session.ask(client.cancel_job(request)).await?,
         };
         let line = format!("{}: {}\n", job.id, job_state(job.state()));
         session.out.result(
@@ -100,11 +100,9 @@ pub(super) async fn matching(
     let sweep = async {
         let mut client = BulkJobsClient::new(session.channel(&session.supervisor).await?);
         // Each step has the whole timeout.
-        let mut steps = session.answer(&session.supervisor, client.change_jobs(wanted)).await?;
+        let mut steps = session.ask(client.change_jobs(wanted)).await?;
         let mut progress = Progress::of(Path::new("-"));
-        while let Some(step) =
-            session.answer(&session.supervisor, async { steps.message().await.map(Response::new) }).await?
-        {
+        while let Some(step) = session.ask(async { steps.message().await.map(Response::new) }).await? {
             so_far = step;
             if let Some(pace) = progress.pace(step.changed as usize, Instant::now()) {
                 session.out.progress(&format!("({} of {all} {done}, {pace})", step.changed));
@@ -114,7 +112,7 @@ pub(super) async fn matching(
     };
     let ended = tokio::select! {
         ended = sweep => ended,
-        _ = tokio::signal::ctrl_c() => Err(Failure::new(Exit::Interrupted, "interrupted")),
+        _ = tokio::signal::ctrl_c() => Err(Failure::interrupted()),
     };
     let v1::JobsChanged { changed, skipped } = so_far;
     let again = match action {

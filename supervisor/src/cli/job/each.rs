@@ -101,7 +101,7 @@ impl Adding<'_> {
         loop {
             let next = tokio::select! {
                 biased;
-                _ = self.signals.next() => return Err(Failure::new(Exit::Interrupted, "interrupted")),
+                _ = self.signals.next() => return Err(Failure::interrupted()),
                 next = lines.recv() => next,
                 () = sleep(SILENCE), if is_pipe && !self.batch.is_empty() => {
                     self.flush().await?;
@@ -166,7 +166,7 @@ impl Adding<'_> {
                 _ => {}
             }
         }
-        if is_stopped { Err(Failure::new(Exit::Interrupted, "interrupted")) } else { Ok(()) }
+        if is_stopped { Err(Failure::interrupted()) } else { Ok(()) }
     }
 
     /// Adds to a failure what is stored, and how to go on.

@@ -44,7 +44,7 @@ pub(crate) async fn run(session: &Session, command: &JobCommand) -> Result<Exit,
 async fn get(session: &Session, mut client: Client, id: &str, wait: bool) -> Result<v1::JobRecord, Failure> {
     // Lists add an ellipsis to a short ID. It may be pasted.
     let request = session.request(v1::GetJobRequest { id: id.trim_end_matches('…').to_owned(), wait });
-    session.answer(&session.supervisor, client.get_job(request)).await
+    session.ask(client.get_job(request)).await
 }
 
 fn state_of(state: JobStateArg) -> JobState {

@@ -25,7 +25,7 @@ use crate::cli::args::JobLimitArgs;
 
 pub(super) async fn all(session: &Session, mut client: Client) -> Result<Vec<v1::JobQueue>, Failure> {
     let request = session.request(v1::ListJobsRequest { limit: 1, ..Default::default() });
-    Ok(session.answer(&session.supervisor, client.list_jobs(request)).await?.queues)
+    Ok(session.ask(client.list_jobs(request)).await?.queues)
 }
 
 /// Fails if there is no such queue. A mistyped name would otherwise change nothing.
@@ -35,7 +35,7 @@ pub(super) fn exists(known: &[v1::JobQueue], queue: &str) -> Result<(), Failure>
     }
     let known =
         if known.is_empty() { "none".to_owned() } else { resolve::list(known.iter().map(|it| &it.name)) };
-    Err(Failure::new(Exit::NotFound, one_line(&format!("no queue {queue}; there are: {known}"))))
+    Err(Failure::not_found(one_line(&format!("no queue {queue}; there are: {known}"))))
 }
 
 pub(super) async fn pause(
@@ -69,7 +69,7 @@ async fn change(
     mut client: Client,
     wanted: v1::ChangeQueueRequest,
 ) -> Result<v1::JobQueue, Failure> {
-    session.answer(&session.supervisor, client.change_queue(session.request(wanted))).await
+    session.ask(client.change_queue(session.request(wanted))).await
 }
 
 pub(super) fn show(session: &Session, queues: &[v1::JobQueue]) -> Result<Exit, Failure> {

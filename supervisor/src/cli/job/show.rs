@@ -44,7 +44,7 @@ pub(super) async fn ls(session: &Session, mut client: Client, args: &JobListArgs
             limit: most - listed,
             page_token,
         };
-        let page = session.answer(&session.supervisor, client.list_jobs(session.request(wanted))).await?;
+        let page = session.ask(client.list_jobs(session.request(wanted))).await?;
         listed += page.jobs.len() as u32;
         match out.format {
             Format::Jsonl => {

@@ -86,7 +86,7 @@ pub(super) struct NotStored {
 
 impl NotStored {
     pub(super) fn interrupted() -> Self {
-        Self { failure: Failure::new(Exit::Interrupted, "interrupted"), is_in_doubt: true }
+        Self { failure: Failure::interrupted(), is_in_doubt: true }
     }
 }
 
@@ -99,7 +99,7 @@ pub(super) async fn store(
 ) -> Result<u32, NotStored> {
     let mut send = async || {
         let request = session.request(v1::AddJobsRequest { jobs: jobs.clone() });
-        session.answer(&session.supervisor, client.add_jobs(request)).await
+        session.ask(client.add_jobs(request)).await
     };
     let is_in_doubt = |failure: &Failure| {
         matches!(failure.exit, Exit::Unreachable | Exit::Timeout)

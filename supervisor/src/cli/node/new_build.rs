@@ -12,7 +12,7 @@ use std::{
 
 use procfs::process::Process;
 use tokio::time::sleep;
-use wardkeep_console::operator::exit::{Exit, Failure};
+use wardkeep_console::operator::exit::Failure;
 use wardkeep_node::last_words;
 use wardkeep_proto::{machine_name, v1::Node};
 
@@ -69,7 +69,7 @@ pub(super) async fn failure(local: Option<LocalProcess>) -> Failure {
         Some(words) => format!("its last words: {words}"),
         None => format!("its output says why (under systemd: journalctl _PID={pid})"),
     };
-    Failure::new(Exit::Failed, format!("its process ended instead of starting again; {why}"))
+    Failure::failed(format!("its process ended instead of starting again; {why}"))
 }
 
 fn tail(mut log: File) -> Option<String> {

@@ -3,19 +3,16 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use wardkeep_console::operator::{
-    exit::{Exit, Failure},
-    resolve,
-    session::{Session, actor},
+use wardkeep_console::{
+    action::node_request,
+    operator::{
+        exit::{Exit, Failure},
+        resolve,
+        session::{Session, actor},
+    },
 };
-use wardkeep_proto::v1::{Fleet, Node, NodeRequest};
-use wardkeep_report::{
-    format::quoted,
-    names::{name_of, wards_of},
-    releases::is_reachable,
-    upgrades::is_part_of_up,
-};
-use wardkeep_server::wire::EXTRA_STOP_TIME;
+use wardkeep_proto::v1::{Fleet, Node};
+use wardkeep_report::{format::quoted, names::name_of, releases::is_reachable, upgrades::is_part_of_up};
 
 use super::{calls_end, describe};
 use crate::cli::{
@@ -48,23 +45,14 @@ pub(super) async fn run(
     }
     confirm(change, "drain, revoke and forget node", &[describe(found, &fleet)]).await?;
 
-    let request = || {
-        session.request(NodeRequest {
-            node: name.to_owned(),
-            reason: change.reason.clone(),
-            actor: actor(),
-            ..Default::default()
-        })
-    };
+    let request = || session.request(node_request(name, &change.reason));
     let operation = Operation::new("remove_node", "removing", change);
     change::each(session, operation, &[name.to_owned()], async |_| {
         let mut operator = operator.clone();
         let mut line = format!("{name}: ");
         if is_reachable(&fleet, name) {
-            session.answer(&session.supervisor, operator.drain_node(request())).await?;
-            let graces = wards_of(&fleet, name).iter().map(change::grace).max().unwrap_or_default();
-            let left =
-                calls_end(session, name, drain.drain_timeout.unwrap_or(graces + EXTRA_STOP_TIME)).await?;
+            session.ask(operator.drain_node(request())).await?;
+            let left = calls_end(session, name, drain.time(&fleet, name)).await?;
             line += &format!("drained{left}, ");
             session.out.note(&format!("stop wardkeep on {name}: it goes on running its programs"));
         }
@@ -75,7 +63,7 @@ pub(super) async fn run(
         }
         tls::change(&authority, |authority, _| Ok(authority.revoke(&format!("node/{name}"), &actor())))?;
         until_disconnected(session, name).await?;
-        session.answer(&session.supervisor, operator.forget_node(request())).await?;
+        session.ask(operator.forget_node(request())).await?;
         Ok(Made { line: line + "revoked and forgotten", before: Some(documents::node(found)), after: None })
     })
     .await

@@ -130,10 +130,9 @@ async fn add_name(
         } else {
             "`wardkeep requests` lists the latest"
         };
-        return Err(Failure::new(
-            Exit::NotFound,
-            format!("{name:?} is no ward, and no ID of a request that is remembered; {remedy}"),
-        ));
+        return Err(Failure::not_found(format!(
+            "{name:?} is no ward, and no ID of a request that is remembered; {remedy}"
+        )));
     }
     Ok(())
 }

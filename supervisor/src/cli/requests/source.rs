@@ -23,7 +23,7 @@ impl Source<'_> {
             Self::Supervisor(channel) => {
                 let mut client =
                     RequestsClient::new(channel.clone()).max_decoding_message_size(MAX_REPLY_BYTES);
-                session.answer(&session.supervisor, client.list_requests(session.request(query))).await
+                session.ask(client.list_requests(session.request(query))).await
             }
             Self::Proxy(address) => timeout(session.timeout, ask_proxy(address, &query))
                 .await

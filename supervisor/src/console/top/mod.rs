@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use wardkeep_console::{
     operator::{
         error_text,
-        exit::{Exit, Failure},
+        exit::Failure,
         explanation,
         options::Format,
         out::Out,
@@ -46,7 +46,7 @@ pub(super) async fn run(mut session: Session) -> Result<(), Failure> {
     let shown = async { show(ratatui::try_init()?, screen, &source, &session).await }.await;
     // This fails if the terminal is gone.
     let _ = ratatui::try_restore();
-    shown.map_err(|error| Failure::new(Exit::Failed, format!("cannot use the terminal: {error}")))
+    shown.map_err(|error| Failure::failed(format!("cannot use the terminal: {error}")))
 }
 
 async fn show(
