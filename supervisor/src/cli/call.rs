@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::TryFutureExt as _;
 use http::uri::PathAndQuery;
-use prost_reflect::{DynamicMessage, MethodDescriptor};
+use prost_reflect::DynamicMessage;
 use tokio::time::Instant;
 use tonic::{Response, Status, client::Grpc, codec::CompressionEncoding};
 use wardkeep_client::{HedgingLimits, Replicated, ReplicationPolicy, Winner};
@@ -69,10 +69,10 @@ pub(crate) async fn run(session: &Session, args: &CallArgs) -> Result<Exit, Fail
     }
     let channel = builder.build().map_err(|e| Failure::from_status("the service", &e.into()))?;
     if let Some(file) = &args.each {
-        return call_each(session, channel, &path, &method, types, (file, args)).await;
+        return call_each(session, channel, &path, types, (file, args)).await;
     }
-    let message = types.request(&method, &request(session, &args.json).await?).await?;
-    send(session, channel, &path, &method, message, types).await
+    let message = types.request(&request(session, &args.json).await?).await?;
+    send(session, channel, &path, message, types).await
 }
 
 fn policy(args: &CallArgs) -> Result<ReplicationPolicy, Failure> {
@@ -88,10 +88,10 @@ async fn send(
     session: &Session,
     channel: Replicated,
     path: &str,
-    method: &MethodDescriptor,
     message: DynamicMessage,
     mut types: Types<'_>,
 ) -> Result<Exit, Failure> {
+    let method = &types.method.clone();
     let started = Instant::now();
     let path: PathAndQuery = path.parse().map_err(|_| Failure::usage(format!("{path:?} is not a method")))?;
     let mut grpc = Grpc::new(channel)
@@ -142,8 +142,7 @@ fn winner<T>(response: &Response<T>, started: Instant) -> String {
         return format!("answered{from} in {}", millis(started.elapsed()));
     };
     let node = node.unwrap_or(&winner.node);
-    let attempts = usize::try_from(winner.attempts).unwrap_or(usize::MAX);
-    format!("answered by {node} in {} ({})", millis(winner.elapsed), count(attempts, "attempt"))
+    format!("answered by {node} in {} ({})", millis(winner.elapsed), count(winner.attempts, "attempt"))
 }
 
 fn millis(time: Duration) -> String {

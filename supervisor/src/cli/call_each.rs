@@ -12,14 +12,17 @@ use futures_util::{
     stream::{FuturesOrdered, FuturesUnordered},
 };
 use http::uri::PathAndQuery;
-use prost_reflect::{DynamicMessage, MethodDescriptor};
+use prost_reflect::DynamicMessage;
 use tokio::time::Instant;
 use tonic::{Response, Status, client::Grpc};
 use wardkeep_client::Replicated;
 use wardkeep_config::protobuf::{codec::RawCodec, dynamic, is_idempotent, json};
-use wardkeep_console::operator::{
-    exit::{Exit, Failure},
-    session::{MAX_REPLY_BYTES, Session},
+use wardkeep_console::{
+    operator::{
+        exit::{Exit, Failure},
+        session::{MAX_REPLY_BYTES, Session},
+    },
+    summary::reason,
 };
 use wardkeep_report::format::{count, list, quoted};
 
@@ -35,10 +38,10 @@ pub(crate) async fn call_each(
     session: &Session,
     channel: Replicated,
     path: &str,
-    method: &MethodDescriptor,
     mut types: Types<'_>,
     (file, args): (&Path, &CallArgs),
 ) -> Result<Exit, Failure> {
+    let method = &types.method.clone();
     if method.is_server_streaming() {
         let name = method.full_name();
         return Err(Failure::usage(format!("{name} replies with a stream, which --each cannot print")));
@@ -97,7 +100,7 @@ pub(crate) async fn call_each(
                         continue;
                     }
                 };
-                let message = types.request(method, &line).await;
+                let message = types.request(&line).await;
                 sent.insert(read, (number, line));
                 match message {
                     Ok(message) if args.unordered => {
@@ -126,9 +129,7 @@ pub(crate) async fn call_each(
             }
             Err(failure) => {
                 failed += 1;
-                session
-                    .out
-                    .note(&format!("line {number}: {}", failure.line().trim_start_matches("wardkeep: ")));
+                session.out.note(&format!("line {number}: {}", reason(&failure)));
                 unanswered.add(&line)
             }
         };
@@ -148,10 +149,8 @@ pub(crate) async fn call_each(
             session.out.note(&format!("no answer to these lines, which may have been carried out: {lines}"));
         }
         let how = format!("; to go on, repeat the command with --skip {}", read.max(skip));
-        session.out.note(&format!(
-            "stopped after line {last_line}{}",
-            if unanswered.0.is_some() { "" } else { &how }
-        ));
+        let how = if unanswered.0.is_some() { "" } else { &how };
+        session.out.note(&format!("stopped after line {last_line}{how}"));
         sent.into_values().try_for_each(|(_, line)| unanswered.add(&line))?;
         // A pipe may never end, and only after Ctrl-C is somebody there to say stop.
         let is_kept = (file.is_file() || is_by_hand)

@@ -14,7 +14,7 @@ use wardkeep_proto::{
     v1::{self, WatchDirectoryRequest, directory_client::DirectoryClient},
 };
 
-use crate::cli::protobuf::reflect::Reflection;
+use crate::cli::protobuf::{reflect::Reflection, types::Types};
 
 /// The service to call, and the nodes that offer it.
 pub(crate) struct Target {
@@ -51,15 +51,17 @@ pub(crate) fn find(service: &ServiceDescriptor, wanted: &str) -> Result<MethodDe
     })
 }
 
+/// The types of `SERVICE/METHOD`, as a ready node describes them.
+pub(crate) async fn types_of<'a>(session: &'a Session, name: &str) -> Result<Types<'a>, Failure> {
+    let (service, method) = split(name)?;
+    let target = in_directory(session, service, method).await?;
+    Ok(Types::of(&find(&target.service, method)?, session, target.described_by))
+}
+
 pub(crate) async fn at_address(session: &Session, address: &str, wanted: &str) -> Result<Target, Failure> {
-    let mut server = Reflection::open(session, address).await?;
-    let service = server.service(wanted).await?;
-    Ok(Target {
-        members: vec![Member::new(address, address)],
-        service,
-        described_by: address.to_owned(),
-        is_declared: false,
-    })
+    let service = Reflection::open(session, address).await?.service(wanted).await?;
+    let members = vec![Member::new(address, address)];
+    Ok(Target { members, service, described_by: address.to_owned(), is_declared: false })
 }
 
 pub(crate) async fn in_directory(session: &Session, wanted: &str, method: &str) -> Result<Target, Failure> {
@@ -127,13 +129,12 @@ async fn directory_with(session: &Session, wanted: &str) -> Result<v1::Directory
 }
 
 async fn directory(session: &Session) -> Result<v1::DirectoryView, Failure> {
-    let address = &session.supervisor;
-    let mut client = DirectoryClient::new(session.channel(address).await?);
+    let mut client = DirectoryClient::new(session.channel(&session.supervisor).await?);
     let request = session.request(WatchDirectoryRequest { service: String::new() });
     let first = async {
         let view = client.watch(request).await?.into_inner().message().await?;
         view.map(Response::new)
             .ok_or_else(|| Status::unavailable("the directory closed the stream without an answer"))
     };
-    session.answer(address, first).await
+    session.ask(first).await
 }

@@ -24,7 +24,7 @@ use wardkeep_report::{
 };
 use wardkeep_server::deploys::differences::{Group, STATUS};
 
-use crate::cli::method::{find, in_directory, split};
+use crate::cli::method::types_of;
 
 /// Most lines of one diff.
 const MAX_LINES: usize = 24;
@@ -93,9 +93,7 @@ async fn texts(session: &Session, example: &DifferenceExample, group: &Group) ->
 
 /// The messages of a gRPC method as JSON.
 async fn decoded(session: &Session, example: &DifferenceExample) -> Option<[String; 2]> {
-    let (service, method) = split(&example.method).ok()?;
-    let target = in_directory(session, service, method).await.ok()?;
-    let output = find(&target.service, method).ok()?.output();
+    let output = types_of(session, &example.method).await.ok()?.method.output();
     let json = |bytes: &[u8]| {
         let mut json = serde_json::to_value(DynamicMessage::decode(output.clone(), bytes).ok()?).ok()?;
         // A map has no order.

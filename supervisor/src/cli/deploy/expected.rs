@@ -18,7 +18,7 @@ use wardkeep_report::{
 };
 use wardkeep_server::deploys::{OF_RELEASE, is_within};
 
-use crate::cli::method::{find, in_directory, split};
+use crate::cli::method::{in_directory, split, types_of};
 
 /// What can be named in place of a field.
 const OTHER_PARTS: [&str; 6] = ["@status", "@latency", "@metadata", "@details", "@reply", "@other"];
@@ -86,18 +86,14 @@ pub(super) async fn check(session: &Session, fleet: &Fleet, request: &DeployRequ
 
 async fn check_field_of_reply(session: &Session, method: &str, field: &str) -> Result<(), String> {
     if field.starts_with('@') {
-        let is_known = OTHER_PARTS.iter().any(|part| is_within(field, part));
-        return if is_known {
-            Ok(())
-        } else {
-            Err(format!("there is no {field}, only {}", list(OTHER_PARTS, 4)))
-        };
+        if OTHER_PARTS.iter().any(|part| is_within(field, part)) {
+            return Ok(());
+        }
+        return Err(format!("there is no {field}, only {}", list(OTHER_PARTS, 4)));
     }
-    let Ok((service, name)) = split(method) else { return Ok(()) };
     // The supervisor refuses a method that does not exist.
-    let Ok(target) = in_directory(session, service, name).await else { return Ok(()) };
-    let Ok(method) = find(&target.service, name) else { return Ok(()) };
-    check_path(&method.output(), field.trim_end_matches(ORDER).trim_end_matches(SHAPE))
+    let Ok(types) = types_of(session, method).await else { return Ok(()) };
+    check_path(&types.method.output(), field.trim_end_matches(ORDER).trim_end_matches(SHAPE))
 }
 
 fn check_path(message: &MessageDescriptor, path: &str) -> Result<(), String> {

@@ -25,7 +25,7 @@ use wardkeep_proto::v1::{Deploy, DeployStage, Fleet};
 use wardkeep_report::format::{count, one_line};
 
 use crate::cli::{
-    method::{find, in_directory, path, split},
+    method::{path, types_of},
     protobuf::types::Types,
 };
 
@@ -63,7 +63,7 @@ impl Supplied {
                 let text = text.map_err(|error| Failure::usage(error.to_string()))?;
                 bytes += text.len();
                 let line: Line = serde_json::from_str(&text).map_err(|_| Failure::usage(FORM))?;
-                let (method, types) = match methods.entry(line.method) {
+                let types = match methods.entry(line.method) {
                     Entry::Occupied(known) => known.into_mut(),
                     Entry::Vacant(new) => {
                         let found = look_up(session, new.key(), named).await?;
@@ -71,7 +71,7 @@ impl Supplied {
                     }
                 };
                 let request = line.request.map_or_else(|| "{}".to_owned(), |it| it.to_string());
-                Ok::<_, Failure>((method.clone(), types.request(method, &request).await?))
+                Ok::<_, Failure>((types.method.clone(), types.request(&request).await?))
             };
             let at_line = |it: Failure| Failure {
                 message: format!("{}, line {number}: {}", file.display(), it.message),
@@ -79,10 +79,8 @@ impl Supplied {
             };
             calls.push(call.await.map_err(at_line)?);
             if bytes > MAX_BYTES {
-                return Err(wrong(format!(
-                    "it has more than {} MiB; a few hundred requests are enough",
-                    MAX_BYTES >> 20
-                )));
+                let most = MAX_BYTES >> 20;
+                return Err(wrong(format!("it has more than {most} MiB; a few hundred requests are enough")));
             }
         }
         if calls.is_empty() {
@@ -145,28 +143,22 @@ async fn is_declared_safe(session: &Session, path: &str) -> Result<bool, Failure
     }))
 }
 
-async fn look_up<'a>(
-    session: &'a Session,
-    name: &str,
-    named: &[String],
-) -> Result<(MethodDescriptor, Types<'a>), Failure> {
-    let (service, method) = split(name)?;
-    let target = in_directory(session, service, method).await?;
-    let method = find(&target.service, method)?;
+async fn look_up<'a>(session: &'a Session, name: &str, named: &[String]) -> Result<Types<'a>, Failure> {
+    let types = types_of(session, name).await?;
+    let method = &types.method;
     let level = method.method_descriptor_proto().options.as_ref().map(|it| it.idempotency_level());
     if method.is_client_streaming() || method.is_server_streaming() {
         return Err(Failure::usage(format!("{name} streams, and only unary methods are shadowed")));
     } else if level != Some(IdempotencyLevel::NoSideEffects)
-        && !named.contains(&path(&method))
-        && !is_declared_safe(session, &path(&method)).await?
+        && !named.contains(&path(method))
+        && !is_declared_safe(session, &path(method)).await?
     {
         let why = format!(
             "{name} is not declared NO_SIDE_EFFECTS; if it may run any number of times, pass --shadow {name}"
         );
         return Err(Failure::usage(why));
     }
-    let types = Types::of(&method, session, target.described_by);
-    Ok((method, types))
+    Ok(types)
 }
 
 /// The address of a node whose calls count for the stage.

@@ -46,9 +46,9 @@ pub(super) async fn run(session: &Session, client: Client, args: &JobAddArgs) ->
     }
     let mut types = Types::of(&method, session, target.described_by);
     if let Some(file) = &args.each {
-        return each::run(session, client, (file, args), &method, types).await;
+        return each::run(session, client, (file, args), types).await;
     }
-    let request = types.request(&method, &request(session, &args.json).await?).await?;
+    let request = types.request(&request(session, &args.json).await?).await?;
     add_one(session, client, args, job_of(args, id, &method, &request), Some(&method)).await
 }
 

@@ -5,7 +5,6 @@
 
 use std::{path::Path, pin::pin, time::Duration};
 
-use prost_reflect::MethodDescriptor;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use tokio::time::{Instant, sleep, timeout};
@@ -61,9 +60,9 @@ pub(super) async fn run(
     session: &Session,
     client: Client,
     (file, args): (&Path, &JobAddArgs),
-    method: &MethodDescriptor,
     types: Types<'_>,
 ) -> Result<Exit, Failure> {
+    let method = &types.method;
     let lines = lines(file, method, MAX_LINE_BYTES)?;
     let mut adding = Adding {
         run: Run::of(session, &client, (file, args), method).await?,
@@ -79,7 +78,7 @@ pub(super) async fn run(
         known: 0,
         is_in_doubt: false,
     };
-    if let Err(failure) = adding.all(lines, (file, args), method, types).await {
+    if let Err(failure) = adding.all(lines, (file, args), types).await {
         return Err(adding.account(failure));
     }
     let (added, known) = (adding.stored - adding.known, adding.known);
@@ -94,7 +93,6 @@ impl Adding<'_> {
         &mut self,
         mut lines: Lines,
         (file, args): (&Path, &JobAddArgs),
-        method: &MethodDescriptor,
         mut types: Types<'_>,
     ) -> Result<(), Failure> {
         let (mut progress, is_pipe) = (Progress::of(file), !file.is_file());
@@ -120,13 +118,9 @@ impl Adding<'_> {
                 continue;
             }
             let line = line.map_err(|error| wrong(error.to_string()))?;
-            let request = types.request(method, &line).await.map_err(|failure| wrong(failure.message))?;
-            let job = job_of(
-                args,
-                job_id(self.run.id, place, &format!("{:?}{line}", (method.full_name(), &args.queue))),
-                method,
-                &request,
-            );
+            let request = types.request(&line).await.map_err(|failure| wrong(failure.message))?;
+            let hashed = format!("{:?}{line}", (types.method.full_name(), &args.queue));
+            let job = job_of(args, job_id(self.run.id, place, &hashed), &types.method, &request);
             check_request(&job.request).map_err(wrong)?;
             self.bytes += job.request.len();
             self.batch.push(job);
@@ -171,7 +165,7 @@ impl Adding<'_> {
 
     /// Adds to a failure what is stored, and how to go on.
     fn account(self, failure: Failure) -> Failure {
-        let Self { run, batch, line, stored_line, is_in_doubt, .. } = self;
+        let Self { mut run, batch, line, stored_line, is_in_doubt, .. } = self;
         if run.done == 0 && !is_in_doubt && !run.is_resumed {
             run.forget();
             return failure.because(|why| format!("{why}; nothing was added"));

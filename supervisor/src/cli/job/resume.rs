@@ -82,7 +82,7 @@ impl Run {
             key.and_then(|key| state_dir::open("each", &key)).filter(|(_, file)| file.try_lock().is_ok());
         let mut run = Self { id, done, is_resumed: false, saved: Saved::default(), file };
         if args.id.is_some() || args.skip.is_some() {
-            run.forget_file();
+            run.forget();
         }
         let saved = run.file.as_ref().and_then(|(_, file)| serde_json::from_reader::<_, Saved>(file).ok());
         let Some(saved) = saved else { return Ok(run) };
@@ -128,7 +128,7 @@ impl Run {
         // One write of a fixed length, so that a kill leaves a whole record.
         let record = format!("{:256}", serde_json::to_string(&self.saved).unwrap_or_default());
         if self.file.as_ref().is_some_and(|(_, file)| file.write_all_at(record.as_bytes(), 0).is_err()) {
-            self.forget_file();
+            self.forget();
         }
     }
 
@@ -147,11 +147,7 @@ impl Run {
     }
 
     /// The next command with this file begins a new run.
-    pub(super) fn forget(mut self) {
-        self.forget_file();
-    }
-
-    fn forget_file(&mut self) {
+    pub(super) fn forget(&mut self) {
         if let Some((path, _locked)) = self.file.take() {
             let _ = std::fs::remove_file(path);
         }

@@ -22,12 +22,7 @@ use wardkeep_report::{
 };
 
 use super::{Client, matches, state_of};
-use crate::cli::{
-    args::JobListArgs,
-    documents,
-    method::{find, in_directory, split},
-    protobuf::types::Types,
-};
+use crate::cli::{args::JobListArgs, documents, method::types_of};
 
 /// Length of an ID in a table.
 const SHORT_ID: usize = 23;
@@ -115,15 +110,17 @@ pub(super) fn what(job: &v1::Job) -> String {
         return format!("sent to {missing}");
     }
     let error = job.error.as_ref().map(|error| format!("{} {}", code_name(error.code), error.what));
-    let due = || {
-        rfc3339(job.due_at).filter(|_| job.state() != JobState::Running).map(|at| format!("not before {at}"))
-    };
     match (some(&job.why), error) {
         (Some(why), Some(error)) => format!("{why}: {error}"),
         (Some(why), None) => why.to_owned(),
         (None, Some(error)) => error,
-        (None, None) => due().unwrap_or_default(),
+        (None, None) => due(job).map_or_default(|at| format!("not before {at}")),
     }
+}
+
+/// When a job that waits may begin.
+fn due(job: &v1::Job) -> Option<String> {
+    rfc3339(job.due_at).filter(|_| job.state() != JobState::Running)
 }
 
 /// The node of a job, if nobody knows whether the job still runs there.
@@ -191,18 +188,13 @@ pub(super) async fn one(session: &Session, record: v1::JobRecord) -> Result<Exit
     facts.fact("method", &job.method);
     facts.fact("state", state_cell(state(job.state())));
     facts.fact("key", &job.key);
-    facts.fact(
-        "schedule",
-        rfc3339(job.scheduled_at).map(|at| format!("{}, for {at}", job.schedule)).unwrap_or_default(),
-    );
+    let scheduled = rfc3339(job.scheduled_at).map(|at| format!("{}, for {at}", job.schedule));
+    facts.fact("schedule", scheduled.unwrap_or_default());
     facts.fact("queue", if job.method.starts_with(&format!("{}/", job.queue)) { "" } else { &job.queue });
     facts.fact("priority", priority(&job).unwrap_or_default());
     facts.fact("added", rfc3339(job.added_at).unwrap_or_default());
     facts.fact("owner", &job.owner);
-    facts.fact(
-        "not before",
-        rfc3339(job.due_at).filter(|_| job.state() != JobState::Running).unwrap_or_default(),
-    );
+    facts.fact("not before", due(&job).unwrap_or_default());
     facts.fact("began", rfc3339(job.began_at).unwrap_or_default());
     facts.fact("ended", rfc3339(job.ended_at).unwrap_or_default());
     let most = if job.tries > 0 { format!("; dead after {} that fail", job.tries) } else { String::new() };
@@ -233,9 +225,7 @@ pub(super) async fn one(session: &Session, record: v1::JobRecord) -> Result<Exit
 
 /// Converts a reply to JSON, if a node that offers the method can describe it.
 async fn reply(session: &Session, method: &str, bytes: &[u8]) -> Option<Json> {
-    let (service, method) = split(method).ok()?;
-    let target = in_directory(session, service, method).await.ok()?;
-    let method = find(&target.service, method).ok()?;
-    let reply = DynamicMessage::decode(method.output(), bytes).ok()?;
-    Some(Types::of(&method, session, target.described_by).reply(&reply).await)
+    let mut types = types_of(session, method).await.ok()?;
+    let reply = DynamicMessage::decode(types.method.output(), bytes).ok()?;
+    Some(types.reply(&reply).await)
 }

@@ -2,7 +2,7 @@
 
 use prost_reflect::{DescriptorPool, ServiceDescriptor};
 use prost_types::FileDescriptorProto;
-use tokio::time::{error::Elapsed, timeout};
+use tokio::time::timeout;
 use tonic::{Code, Status, client::Grpc};
 use wardkeep_config::protobuf::{self, grown};
 use wardkeep_console::operator::{
@@ -29,15 +29,6 @@ impl<'a> Reflection<'a> {
         Ok(Self { session, address, server: reflection::Reflection::new(grpc) })
     }
 
-    /// Full names of the services that the server offers.
-    ///
-    /// # Errors
-    /// Fails if the server does not answer.
-    pub(crate) async fn services(&mut self) -> Result<Vec<String>, Failure> {
-        let listed = timeout(self.session.timeout, self.server.services()).await;
-        listed.unwrap_or_else(late).map_err(|status| self.failure(&status))
-    }
-
     /// The descriptor of a service, with all types that it uses.
     ///
     /// # Errors
@@ -45,7 +36,8 @@ impl<'a> Reflection<'a> {
     pub(crate) async fn service(&mut self, name: &str) -> Result<ServiceDescriptor, Failure> {
         let files = match self.defining(name).await {
             Err(status) if status.code() == Code::NotFound => {
-                let offered = self.services().await?;
+                let offered = in_time(self.session, self.server.services()).await;
+                let offered = offered.map_err(|status| self.failure(&status))?;
                 return Err(resolve::not_found("service", name, offered));
             }
             answered => answered.map_err(|status| self.failure(&status))?,
@@ -54,7 +46,8 @@ impl<'a> Reflection<'a> {
         let pool = pool.map_err(|e| {
             self.failure(&Status::internal(format!("the descriptors it sent for {name} are not valid: {e}")))
         })?;
-        pool.get_service_by_name(name).ok_or_else(|| self.failure(&unexpected_reply()))
+        let unexpected = || self.failure(&Status::internal("unexpected reply from server reflection"));
+        pool.get_service_by_name(name).ok_or_else(unexpected)
     }
 
     /// The file that defines a symbol, with all its imports.
@@ -62,10 +55,7 @@ impl<'a> Reflection<'a> {
     /// # Errors
     /// Fails if the server does not know the symbol, or does not answer.
     pub(crate) async fn defining(&mut self, name: &str) -> Result<Vec<FileDescriptorProto>, Status> {
-        let sent = timeout(self.session.timeout, self.server.defining(&[name.to_owned()]))
-            .await
-            .unwrap_or_else(late)?;
-        protobuf::decoded(&sent)
+        protobuf::decoded(&in_time(self.session, self.server.defining(&[name.to_owned()])).await?)
     }
 
     fn failure(&self, status: &Status) -> Failure {
@@ -78,10 +68,7 @@ impl<'a> Reflection<'a> {
     }
 }
 
-fn unexpected_reply() -> Status {
-    Status::internal("unexpected reply from server reflection")
-}
-
-fn late<T>(_: Elapsed) -> Result<T, Status> {
-    Err(Status::deadline_exceeded("no answer from server reflection"))
+async fn in_time<T>(session: &Session, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    let late = |_| Status::deadline_exceeded("no answer from server reflection");
+    timeout(session.timeout, call).await.map_err(late)?
 }

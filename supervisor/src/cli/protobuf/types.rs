@@ -18,6 +18,7 @@ const MAX_LOOKUPS: usize = 100;
 
 /// The types known so far, and the server to ask for more.
 pub(crate) struct Types<'a> {
+    pub(crate) method: MethodDescriptor,
     session: &'a Session,
     /// Address of the server.
     address: String,
@@ -33,18 +34,14 @@ impl<'a> Types<'a> {
         let known = method.parent_pool().clone();
         let details = FileDescriptorSet::decode(tonic_types::pb::FILE_DESCRIPTOR_SET).unwrap_or_default();
         let known = grown(&known, details.file).unwrap_or(known);
-        Self { session, address, known, asked: BTreeSet::new(), keeps_zeros: false }
+        Self { method: method.clone(), session, address, known, asked: BTreeSet::new(), keeps_zeros: false }
     }
 
     /// Parses the JSON of a request.
     ///
     /// # Errors
     /// Fails if the JSON is not a valid request of the method.
-    pub(crate) async fn request(
-        &mut self,
-        method: &MethodDescriptor,
-        text: &str,
-    ) -> Result<DynamicMessage, Failure> {
+    pub(crate) async fn request(&mut self, text: &str) -> Result<DynamicMessage, Failure> {
         let mut named = BTreeSet::new();
         let json = serde_json::from_str(text).unwrap_or_default();
         any_types(&json, &mut named);
@@ -54,8 +51,8 @@ impl<'a> Types<'a> {
             self.known = dynamic::with_explicit_zeros(&self.known).unwrap_or_else(|| self.known.clone());
             self.keeps_zeros = true;
         }
-        let wanted =
-            self.known.get_message_by_name(method.input().full_name()).unwrap_or_else(|| method.input());
+        let input = self.method.input();
+        let wanted = self.known.get_message_by_name(input.full_name()).unwrap_or(input);
         dynamic::parse(wanted, text, json).map_err(Failure::usage)
     }
 
