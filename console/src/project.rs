@@ -21,6 +21,7 @@ use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use nix::{sys::statvfs::fstatvfs, unistd::geteuid};
 use sha2::{Digest as _, Sha256};
 use wardkeep_server::upgrade::files;
+use wardkeep_tls::has_certificate;
 
 pub use self::links::current_dir;
 
@@ -96,7 +97,7 @@ impl Project {
                 dir.display()
             )
         };
-        DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(cannot)?;
+        create_private_dir(&dir).map_err(cannot)?;
         let ignore = dir.join(".gitignore");
         if !ignore.metadata().is_ok_and(|file| file.len() > 0) {
             unless_full(fs::write(ignore, "*\n")).map_err(cannot)?;
@@ -181,6 +182,11 @@ fn unless_full(written: io::Result<()>) -> io::Result<()> {
     }
 }
 
+/// Creates a folder and those above it, for the own user only.
+pub fn create_private_dir(dir: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(dir)
+}
+
 fn short_hash(text: &str) -> String {
     BASE64_URL_SAFE_NO_PAD.encode(&Sha256::digest(text)[..9])
 }
@@ -210,10 +216,7 @@ pub fn joined_dir(folder: &Path) -> PathBuf {
 /// The folder with the certificate of the project that is up here, if its machine has joined the fleet of another one.
 pub(crate) fn own_certificate() -> Option<PathBuf> {
     let (Found::Up(_), Some(data)) = find_with_data()? else { return None };
-    [STANDBY, JOINED]
-        .map(|name| data.dir.join(name))
-        .into_iter()
-        .find(|dir| wardkeep_tls::has_certificate(dir))
+    [STANDBY, JOINED].map(|name| data.dir.join(name)).into_iter().find(|dir| has_certificate(dir))
 }
 
 /// The project of the current folder, or of the nearest one above it.
@@ -253,10 +256,8 @@ pub fn find_with_data() -> Option<(Found, Option<Data>)> {
             };
         }
         if let Some((data, _)) = files.last() {
-            return Some((
-                Found::Down(name.to_owned()),
-                Some(Data { dir: data.to_path_buf(), is_in_use: false }),
-            ));
+            let data = Data { dir: data.to_path_buf(), is_in_use: false };
+            return Some((Found::Down(name.to_owned()), Some(data)));
         }
         // `up --docker` keeps its data apart from its file.
         if folder.join(FILE).is_file() && !Path::new(IN_CONTAINER).join(FOLDER).is_dir() {

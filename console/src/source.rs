@@ -4,7 +4,7 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, future::BoxFuture};
 use prost_types::Timestamp;
-use tonic::{Response, Status, body::Body};
+use tonic::{Response, Status, Streaming, body::Body};
 use tower::{service_fn, util::BoxCloneSyncService};
 use wardkeep_proto::v1::{
     self, jobs_client::JobsClient, operator_client::OperatorClient, requests_client::RequestsClient,
@@ -74,6 +74,14 @@ fn ask<'a, T: 'a>(
     })
 }
 
+/// Waits for the first messages of a stream.
+fn ask_for_stream<'a, T: Send + 'a>(
+    opened: impl Future<Output = Result<Response<Streaming<T>>, Status>> + Send + 'a,
+    most: usize,
+) -> BoxFuture<'a, Result<Vec<T>, Failure>> {
+    ask(async move { opened.await?.into_inner().take(most).try_collect().await.map(Response::new) })
+}
+
 impl Source {
     pub fn new(supervisor: Supervisor) -> Self {
         Self { supervisor, known: Known::default() }
@@ -103,10 +111,8 @@ impl Source {
     }
 
     pub(super) async fn trends(&self) -> Shared<v1::Trends> {
-        self.known
-            .trends
-            .get((), async { ask(self.operator().await?.get_trends(v1::GetTrendsRequest {})).await })
-            .await
+        let read = async { ask(self.operator().await?.get_trends(v1::GetTrendsRequest {})).await };
+        self.known.trends.get((), read).await
     }
 
     /// The latest events of `NODE` or `NODE/WARD`.
@@ -118,13 +124,7 @@ impl Source {
             ward: ward.into(),
             ..Default::default()
         };
-        let read = async {
-            let mut operator = self.operator().await?;
-            ask(async {
-                operator.watch_events(request).await?.into_inner().try_collect().await.map(Response::new)
-            })
-            .await
-        };
+        let read = async { ask_for_stream(self.operator().await?.watch_events(request), usize::MAX).await };
         let latest = fleet.supervisor.as_ref().map_or(0, |it| it.last_event_sequence);
         self.known.events.get((name.to_owned(), latest), read).await
     }
@@ -147,13 +147,8 @@ impl Source {
         ward: &v1::Ward,
         since: Timestamp,
     ) -> Result<Vec<v1::OutputLine>, Failure> {
-        self.read_output(
-            fleet,
-            ward,
-            v1::WatchOutputRequest { since: Some(since), ..Default::default() },
-            MAX_PAGES,
-        )
-        .await
+        let lines = v1::WatchOutputRequest { since: Some(since), ..Default::default() };
+        self.read_output(fleet, ward, lines, MAX_PAGES).await
     }
 
     async fn read_output(
@@ -169,64 +164,41 @@ impl Source {
         }
         let node = resolve::node(fleet, &ward.node)?;
         if !node.attending || node.verdict() == v1::Verdict::Unreachable {
-            return Err(Failure::new(
-                Exit::Unreachable,
-                "The output is on the node, which cannot be reached.",
-            ));
+            let why = "The output is on the node, which cannot be reached.";
+            return Err(Failure::new(Exit::Unreachable, why));
         }
         let (node, name) = (ward.node.clone(), names::short_name(ward).to_owned());
         let request = v1::WatchOutputRequest { node, ward: name, ..lines };
-        let mut operator = self.operator().await?;
-        let pages = async {
-            operator
-                .watch_output(request)
-                .await?
-                .into_inner()
-                .take(pages)
-                .try_collect()
-                .await
-                .map(Response::new)
-        };
-        let pages: Vec<v1::WardOutput> = ask(pages).await?;
+        let pages = ask_for_stream(self.operator().await?.watch_output(request), pages).await?;
         Ok(pages.into_iter().flat_map(|page| page.lines).collect())
     }
 
     pub async fn errors(&self) -> Shared<v1::ErrorList> {
-        self.known
-            .errors
-            .get((), async { ask(self.operator().await?.list_errors(v1::ListErrorsRequest {})).await })
-            .await
+        let read = async { ask(self.operator().await?.list_errors(v1::ListErrorsRequest {})).await };
+        self.known.errors.get((), read).await
     }
 
     pub async fn error(&self, id: &str) -> Shared<v1::Error> {
         let request = v1::GetErrorRequest { id: id.to_owned() };
-        self.known
-            .error
-            .get(id.to_owned(), async { ask(self.operator().await?.get_error(request)).await })
-            .await
+        let read = async { ask(self.operator().await?.get_error(request)).await };
+        self.known.error.get(id.to_owned(), read).await
     }
 
     pub async fn jobs(&self, state: v1::JobState) -> Shared<v1::JobList> {
         let request = v1::ListJobsRequest { states: vec![state.into()], limit: MOST, ..Default::default() };
-        self.known
-            .jobs
-            .get(state, async { ask(JobsClient::new(self.link().await?).list_jobs(request)).await })
-            .await
+        let read = async { ask(JobsClient::new(self.link().await?).list_jobs(request)).await };
+        self.known.jobs.get(state, read).await
     }
 
     /// `key` stands for the query, whose times change from one moment to the next.
     pub(super) async fn requests(&self, key: String, query: v1::RequestQuery) -> Shared<v1::RequestList> {
-        self.known
-            .requests
-            .get(key, async { ask(RequestsClient::new(self.link().await?).list_requests(query)).await })
-            .await
+        let read = async { ask(RequestsClient::new(self.link().await?).list_requests(query)).await };
+        self.known.requests.get(key, read).await
     }
 
     pub async fn attempts(&self, call: &str) -> Shared<v1::AttemptList> {
         let request = v1::ListAttemptsRequest { call_id: call.to_owned() };
-        self.known
-            .attempts
-            .get(call.to_owned(), async { ask(self.operator().await?.list_attempts(request)).await })
-            .await
+        let read = async { ask(self.operator().await?.list_attempts(request)).await };
+        self.known.attempts.get(call.to_owned(), read).await
     }
 }

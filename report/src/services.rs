@@ -71,6 +71,11 @@ pub fn serves(ward: &Ward) -> bool {
     ward.copies.is_some() && ward.spec.as_ref().is_some_and(|spec| spec.max_failure_rate.is_some())
 }
 
+/// Whether it [serves], or has had calls.
+pub fn takes_calls(ward: &Ward) -> bool {
+    serves(ward) || ward.results.is_some()
+}
+
 /// The gRPC services of a ward, or the one that stands for its HTTP.
 pub fn offered(ward: &Ward) -> &[String] {
     ward.spec.as_ref().map_or(&[], |spec| &spec.services)

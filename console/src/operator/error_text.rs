@@ -3,12 +3,12 @@
 use wardkeep_proto::{
     date,
     error::symbols::is_in_library,
-    prefix,
+    prefix, protocol,
     text::clean,
     v1::{Activity, Error, ErrorGroup, ErrorSite, Hop},
 };
 use wardkeep_report::{
-    format::{millis, one_line, short_duration, short_id, site, some},
+    format::{millis, one_line, quoted, short_duration, short_id, site, some},
     words::code_name,
 };
 
@@ -66,13 +66,8 @@ pub(crate) fn lines(activity: &Activity) -> Vec<String> {
     let stack =
         lines.iter().filter(|name| !name.contains("stall::stacks::") && !name.contains("backtrace::"));
     let shown: Vec<_> = if stack.clone().any(|name| is_own(&name)) {
-        stack
-            .clone()
-            .take_while(|name| !is_own(name))
-            .last()
-            .into_iter()
-            .chain(stack.filter(is_own))
-            .collect()
+        let called = stack.clone().take_while(|name| !is_own(name)).last();
+        called.into_iter().chain(stack.filter(is_own)).collect()
     } else {
         stack.take(8).collect()
     };
@@ -92,13 +87,8 @@ pub(crate) fn facts(error: &Error) -> Table {
     if let Some(call) = &error.failed_call {
         let how = if call.error_id.is_empty() { "did not answer in time" } else { "failed" };
         let likely = if call.likely { " at the same time, which is likely the cause" } else { "" };
-        row(
-            "its call",
-            &format!(
-                "{} {how}{likely}",
-                wardkeep_proto::protocol::full_name(&call.method).trim_start_matches('/')
-            ),
-        );
+        let method = protocol::full_name(&call.method);
+        row("its call", &format!("{} {how}{likely}", method.trim_start_matches('/')));
     }
     if error.copy == 0 {
         for (n, line) in error.output.iter().enumerate() {
@@ -106,13 +96,8 @@ pub(crate) fn facts(error: &Error) -> Table {
         }
     }
     if !error.output.is_empty() {
-        row(
-            "full output",
-            &format!(
-                "wardkeep ward logs {}",
-                wardkeep_report::format::quoted(&format!("{}/{}", error.node, error.ward))
-            ),
-        );
+        let ward = quoted(&format!("{}/{}", error.node, error.ward));
+        row("full output", &format!("wardkeep ward logs {ward}"));
     }
     let bug = if error.malformed { " (probably a bug)" } else { "" };
     row("kind", &format!("{}/{}, {}{bug}", error.domain, error.kind, code_name(error.code)));
@@ -199,10 +184,8 @@ pub(crate) fn stack(hops: &[Hop]) -> Table {
         let entered = date(hop.entered_at).map(|at| at.format("%T%.3f").to_string());
         // For an error from elsewhere, the called method is also its only site. Do not show it twice.
         let sites = hop.sites.iter().map(site).filter(|site| *site != hop.method);
-        let what: Vec<_> = std::iter::once(wardkeep_proto::protocol::full_name(&hop.method).into_owned())
-            .chain(sites)
-            .filter(|s| !s.is_empty())
-            .collect();
+        let method = protocol::full_name(&hop.method).into_owned();
+        let what = Vec::from_iter([method].into_iter().chain(sites).filter(|it| !it.is_empty()));
         table.row([
             n.to_string().into(),
             (&hop.machine).into(),

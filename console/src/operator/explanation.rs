@@ -7,7 +7,7 @@ use wardkeep_proto::{
 };
 use wardkeep_report::{
     alarms::Diagnosis,
-    format::{age, id_prefix, millis, next_try, now, one_line, short_duration, some},
+    format::{age, id_prefix, millis, next_try, now, one_line, quoted, short_duration, some},
     names::{find_node, group_name, short_name},
     narrative::Sentence,
     problems::missing,
@@ -113,10 +113,7 @@ fn running(path: &str, ward: &Ward, now: DateTime<Utc>) -> String {
         text.push_str(&format!("{}\n", one_line(problem)));
     }
     if ward.spec.as_ref().is_some_and(|spec| spec.kind() == WardKind::Process) {
-        text.push_str(&format!(
-            "for its output: wardkeep ward logs {}\n",
-            wardkeep_report::format::quoted(path)
-        ));
+        text.push_str(&format!("for its output: wardkeep ward logs {}\n", quoted(path)));
     }
     text
 }

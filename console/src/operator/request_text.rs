@@ -128,12 +128,8 @@ pub(crate) fn facts(record: &RequestRecord) -> Table {
 
 /// The time that the attempts of a request cover.
 pub(crate) fn length(record: &RequestRecord) -> Duration {
-    record
-        .attempts
-        .iter()
-        .map(ended_after)
-        .fold(time(record.took), Duration::max)
-        .max(Duration::from_micros(1))
+    let ends = record.attempts.iter().map(ended_after);
+    ends.fold(time(record.took), Duration::max).max(Duration::from_micros(1))
 }
 
 /// When an attempt has waited and when it has run, as shares of that time.

@@ -113,12 +113,8 @@ pub fn details(ward: &Ward, now: DateTime<Utc>) -> Table {
     }
     if let Some(calls) = ward.calls.as_ref().filter(|calls| calls.per_second > 0.0 || calls.waiting > 0) {
         table.fact("calls", call_load(calls));
-        if let Some(tenants) = tenants(calls) {
-            table.fact("tenants", tenants);
-        }
-        if let Some(refusal) = refusal(calls, now) {
-            table.fact("overload", refusal);
-        }
+        table.fact("tenants", tenants(calls).unwrap_or_default());
+        table.fact("overload", refusal(calls, now).unwrap_or_default());
     }
     if let Some(copies) = &ward.copies {
         let problem = some(&copies.problem).map(|problem| format!("; {problem}")).unwrap_or_default();
@@ -161,12 +157,9 @@ pub fn details(ward: &Ward, now: DateTime<Utc>) -> Table {
     }
     table.fact("safe", repeats::patterns(&spec, &[&spec.safe[..], &spec.safe_paths].concat()));
     table.fact("idempotent", repeats::patterns(&spec, &spec.idempotent));
-    table.fact(
-        "sent once",
-        repeats::sent_once(&spec, Declaring::of(ward))
-            .filter(|_| wardkeep_report::services::serves(ward) || !spec.methods.is_empty())
-            .unwrap_or_default(),
-    );
+    if services::serves(ward) || !spec.methods.is_empty() {
+        table.fact("sent once", repeats::sent_once(&spec, Declaring::of(ward)).unwrap_or_default());
+    }
     table.fact("last error", &ward.last_error_id);
     table.fact("note", &ward.status);
     table

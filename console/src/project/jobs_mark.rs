@@ -1,12 +1,11 @@
 //! A file outside of a project, which says that unfinished jobs may be in its data.
 
 use std::{
-    fs::{self, DirBuilder},
-    os::unix::fs::DirBuilderExt as _,
+    fs,
     path::{Path, PathBuf},
 };
 
-use super::{short_hash, state_dir};
+use super::{create_private_dir, short_hash, state_dir};
 
 fn path(folder: &Path) -> Option<PathBuf> {
     Some(state_dir()?.join("projects").join(format!("jobs-{}", short_hash(&folder.to_string_lossy()))))
@@ -16,7 +15,7 @@ fn path(folder: &Path) -> Option<PathBuf> {
 pub fn set(folder: &Path, is_set: bool) {
     let Some(path) = path(folder) else { return };
     if is_set {
-        let created = DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap_or(&path));
+        let created = create_private_dir(path.parent().unwrap_or(&path));
         _ = created.and_then(|()| fs::write(&path, folder.as_os_str().as_encoded_bytes()));
     } else {
         _ = fs::remove_file(path);

@@ -5,11 +5,11 @@
 
 use std::{
     env, fs,
-    os::unix::fs::{DirBuilderExt as _, MetadataExt as _, symlink},
+    os::unix::fs::{MetadataExt as _, symlink},
     path::{Path, PathBuf},
 };
 
-use super::{FOLDER, is_trusted, short_hash, state_dir};
+use super::{FOLDER, create_private_dir, is_trusted, short_hash, state_dir};
 
 /// The current folder as the user has named it, with its links.
 pub fn current_dir() -> Option<PathBuf> {
@@ -53,7 +53,7 @@ pub(super) fn remembered(folder: &Path) -> Option<PathBuf> {
 /// Returns a warning if the next start might not find the `data`, or if somebody might delete it with an old release.
 pub(super) fn remember(folder: &Path, data: &Path) -> Option<String> {
     let write = |pointer: &PathBuf| {
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(pointer.parent().unwrap_or(pointer))?;
+        create_private_dir(pointer.parent().unwrap_or(pointer))?;
         let _ = fs::remove_file(pointer);
         symlink(data, pointer)
     };

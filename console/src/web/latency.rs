@@ -11,6 +11,7 @@ use wardkeep_proto::{
 use wardkeep_report::{
     names::{path, short_name},
     requests::span,
+    services::takes_calls,
     words::Tone,
 };
 
@@ -29,11 +30,7 @@ const MAX_MARKED: usize = 16;
 
 /// `wards` have one name. It is empty if they take no calls.
 pub(super) async fn section(source: &Source, summary: &Summary, wards: &[&v1::Ward]) -> Markup {
-    let Some(name) = wards
-        .iter()
-        .find(|it| it.results.is_some() || wardkeep_report::services::serves(it))
-        .map(|it| short_name(it))
-    else {
+    let Some(name) = wards.iter().copied().find(|it| takes_calls(it)).map(short_name) else {
         return html! {};
     };
     let mut restarts = Vec::new();

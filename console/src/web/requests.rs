@@ -124,12 +124,8 @@ fn rows(found: &v1::RequestList) -> Markup {
 }
 
 pub(super) async fn with_id(source: &Source, id: &str) -> Shared<v1::RequestList> {
-    source
-        .requests(
-            link("request", id),
-            v1::RequestQuery { id: id.to_owned(), limit: MOST, ..Default::default() },
-        )
-        .await
+    let query = v1::RequestQuery { id: id.to_owned(), limit: MOST, ..Default::default() };
+    source.requests(link("request", id), query).await
 }
 
 pub(super) async fn one(source: &Source, id: &str) -> Result<Page, Failure> {

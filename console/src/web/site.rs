@@ -79,18 +79,14 @@ impl Site {
     }
 
     pub(super) async fn answer(self: Arc<Self>, path: String, request: Request<Body>) -> Response<Body> {
-        let fields: Fields =
-            serde_urlencoded::from_str(request.uri().query().unwrap_or_default()).unwrap_or_default();
+        let query = request.uri().query().unwrap_or_default();
+        let fields: Fields = serde_urlencoded::from_str(query).unwrap_or_default();
         // That page has several fields of its own.
-        let name = if path == "requests" {
-            request.uri().query().unwrap_or_default().to_owned()
-        } else {
-            fields.name
-        };
+        let name = if path == "requests" { query.to_owned() } else { fields.name };
         let name = name.trim().trim_end_matches('…');
-        let wants_events = request.headers().get(header::ACCEPT).is_some_and(|it| it == "text/event-stream");
         let headers = request.headers();
         let says = |name, value| headers.get(name).is_some_and(|it| it == value);
+        let wants_events = says("accept", "text/event-stream");
         let is_embedded = says("sec-fetch-site", "cross-site") && !says("sec-fetch-dest", "document");
         let mut response = match (path.as_str(), fields.action) {
             ("act", _) if request.method() == Method::POST => self.act(request).boxed().await,
@@ -146,17 +142,15 @@ impl Site {
                 _ => Err(Failure::not_found("There is no such page.")),
             };
             let Err(why) = page else { return page };
-            match why.exit {
+            let (status, title) = match why.exit {
                 // A node may be about to connect.
-                Exit::NotFound | Exit::Usage => {
-                    Ok(Page::failed(StatusCode::NOT_FOUND, "Not found", &reason(&why)).live())
-                }
+                Exit::NotFound | Exit::Usage => (StatusCode::NOT_FOUND, "Not found"),
                 _ if source.fleet().await.is_ok() => {
-                    Ok(Page::failed(StatusCode::INTERNAL_SERVER_ERROR, "This cannot be shown", &reason(&why))
-                        .live())
+                    (StatusCode::INTERNAL_SERVER_ERROR, "This cannot be shown")
                 }
-                _ => Err(why),
-            }
+                _ => return Err(why),
+            };
+            Ok(Page::failed(status, title, &reason(&why)).live())
         };
         self.pages.until((path.to_owned(), name.to_owned()), render.boxed()).await
     }
@@ -224,12 +218,8 @@ impl Site {
             [header::ORIGIN, header::HOST].map(|name| head.headers.get(name).map(HeaderValue::as_bytes));
         let is_ours = host.is_some() && origin.and_then(|origin| origin.strip_prefix(b"http://")) == host;
         let refused = || {
-            Page::failed(
-                StatusCode::FORBIDDEN,
-                "Nothing was changed",
-                "Only the web UI of `wardkeep web` can make changes.",
-            )
-            .response()
+            let why = "Only the web UI of `wardkeep web` can make changes.";
+            Page::failed(StatusCode::FORBIDDEN, "Nothing was changed", why).response()
         };
         let Some(session) = self.session.as_ref().filter(|_| is_ours) else { return refused() };
         let Some(Fields { action: Some(action), name, reason: why, .. }) =
@@ -241,20 +231,12 @@ impl Site {
             Ok(()) => redirect(&back(action, &name)),
             // It is under way, and that page shows how far it is.
             Err(why) if why.code == "NOT_SEEN" => redirect(&back(action, &name)),
-            Err(why) => Page::failed(
-                StatusCode::CONFLICT,
-                &format!(
-                    "{}: {}",
-                    action.title(&name),
-                    if matches!(why.exit, Exit::Timeout | Exit::Unreachable) {
-                        "no answer"
-                    } else {
-                        "did not work"
-                    }
-                ),
-                &reason(&why),
-            )
-            .response(),
+            Err(why) => {
+                let is_unanswered = matches!(why.exit, Exit::Timeout | Exit::Unreachable);
+                let how = if is_unanswered { "no answer" } else { "did not work" };
+                let title = format!("{}: {how}", action.title(&name));
+                Page::failed(StatusCode::CONFLICT, &title, &reason(&why)).response()
+            }
         }
     }
 }

@@ -91,7 +91,7 @@ async fn process_of(data: &Path) -> Result<Started, Failure> {
     Err(Failure::failed(format!("cannot find the process of `up`: {why}; send it SIGTERM")))
 }
 
-async fn tell_progress(session: &Session) -> std::convert::Infallible {
+async fn tell_progress(session: &Session) -> ! {
     let mut told = String::new();
     loop {
         sleep(ASK_INTERVAL).await;

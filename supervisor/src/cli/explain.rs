@@ -57,11 +57,8 @@ pub(crate) async fn run(session: &Session, args: &ExplainArgs) -> Result<Exit, F
         Err(_) if events.iter().any(about) => None,
         Err(unknown) => return Err(unknown),
     };
-    let (ward, node) = match subject {
-        Some(Subject::Ward(ward)) => (Some(ward), None),
-        Some(Subject::Node(node)) => (None, Some(node)),
-        None => (None, None),
-    };
+    let ward = if let Some(Subject::Ward(ward)) = subject { Some(ward) } else { None };
+    let node = if let Some(Subject::Node(node)) = subject { Some(node) } else { None };
     let is_ward = name.contains('/');
     let budgets = budgets(&fleet, &name, ward);
     let story = narrative::story(&events, is_ward);

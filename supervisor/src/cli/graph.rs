@@ -110,23 +110,18 @@ fn rows(diagnosis: &Diagnosis<'_>, lines: &[Line]) -> Vec<Row> {
                 p50,
             ],
         };
-        let mut notes = Vec::new();
-        match line.place {
-            Place::First => notes.extend(diagnosis.role(line.vertex)),
-            Place::Again if diagnosis.reasons.contains_key(&line.vertex) => {
-                notes.push("the cause, see above".to_owned())
+        let mut note = match line.place {
+            Place::First if let Some(role) = diagnosis.role(line.vertex) => role,
+            Place::First if vertex.kind == VertexKind::Outside => "no ward offers it".to_owned(),
+            Place::First if edge.is_some_and(|it| it.calls.is_empty()) => {
+                "needed by `after` or a group".to_owned()
             }
-            Place::Again => notes.push("see above".to_owned()),
-            Place::Cycle => notes.push("a cycle".to_owned()),
-            Place::Continued => notes.push("see below".to_owned()),
-        }
-        if vertex.kind == VertexKind::Outside && notes.is_empty() {
-            notes.push("no ward offers it".to_owned());
-        }
-        if edge.is_some_and(|edge| edge.calls.is_empty()) && notes.is_empty() {
-            notes.push("needed by `after` or a group".to_owned());
-        }
-        let mut note = notes.concat();
+            Place::First => String::new(),
+            Place::Again if diagnosis.reasons.contains_key(&line.vertex) => "the cause, see above".to_owned(),
+            Place::Again => "see above".to_owned(),
+            Place::Cycle => "a cycle".to_owned(),
+            Place::Continued => "see below".to_owned(),
+        };
         if wardkeep_proto::cut(&mut note, MAX_NOTE) {
             note.push('…');
         }
@@ -151,11 +146,8 @@ fn text(diagnosis: &Diagnosis<'_>, lines: &[Line], out: &Out) -> String {
         let room = width.saturating_sub(display_width(further)).max(1);
         let (mut line, mut below) = (format!("{first}{}", row.name), Vec::new());
         if name_width(row) <= names {
-            line += &format!(
-                "{:pad$}  {rate:>rates$}  {share:>shares$}  {time:>times$}",
-                "",
-                pad = names - name_width(row)
-            );
+            let pad = names - name_width(row);
+            line += &format!("{:pad$}  {rate:>rates$}  {share:>shares$}  {time:>times$}", "");
         } else {
             below = wrapped(&row.name, room);
             line = format!("{first}{}", below.remove(0));

@@ -93,13 +93,11 @@ pub(crate) async fn run(session: &Session, args: &LogsArgs) -> Result<Exit, Fail
 
 /// The process wards with this name or with any, on the nodes that were asked for. There is at least one.
 fn chosen<'a>(fleet: &'a Fleet, args: &LogsArgs, name: Option<&str>) -> Result<Vec<&'a Ward>, Failure> {
-    let nodes = args.of.names(fleet)?;
-    let among =
-        fleet.wards.iter().filter(|ward| nodes.as_ref().is_none_or(|nodes| nodes.contains(&*ward.node)));
+    let among = args.of.wards(fleet)?;
     let wards = match name {
         Some(name) if name.contains('/') => vec![resolve::ward(fleet, name)?],
-        Some(name) => resolve::replicas(&Vec::from_iter(among), name)?,
-        None => among.collect(),
+        Some(name) => resolve::replicas(&among, name)?,
+        None => among,
     };
     let (mut programs, others): (Vec<_>, Vec<_>) = wards
         .into_iter()

@@ -10,7 +10,7 @@ use wardkeep_console::operator::{
 use wardkeep_proto::v1::{Fleet, Ward, WardState};
 use wardkeep_report::{
     format::one_line,
-    names::{name_of, path, short_name},
+    names::{find_node, path, replicas, short_name},
 };
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
@@ -48,16 +48,11 @@ pub(super) async fn until_scaled(
     let mut told = String::new();
     while Instant::now() < deadline {
         let (_, fleet) = session.fleet().await?;
-        if !fleet.nodes.iter().any(|it| name_of(it) == node && it.attending) {
-            return Err(Failure::new(
-                Exit::Unreachable,
-                "the node is no longer connected; see `wardkeep status`",
-            ));
+        if !find_node(&fleet, node).is_some_and(|it| it.attending) {
+            let why = "the node is no longer connected; see `wardkeep status`";
+            return Err(Failure::new(Exit::Unreachable, why));
         }
-        let found = fleet
-            .wards
-            .iter()
-            .find(|it| it.node == node && short_name(it) == ward && it.state() == WardState::Running);
+        let found = replicas(&fleet, ward).find(|it| it.node == node && it.state() == WardState::Running);
         let Some(copies) = found.and_then(|it| it.copies.as_ref()) else { return Ok(()) };
         if copies.wanted == wanted && copies.processes.len() == wanted as usize {
             return Ok(());
@@ -105,7 +100,7 @@ async fn follow(session: &Session, node: &str, ward: Option<&str>) -> Failure {
 }
 
 fn starting<'a>(fleet: &'a Fleet, node: &str, ward: Option<&str>) -> Option<&'a Ward> {
-    fleet.nodes.iter().find(|it| name_of(it) == node && it.attending)?;
+    find_node(fleet, node).filter(|it| it.attending)?;
     let mut meant =
         fleet.wards.iter().filter(|it| it.node == node && ward.is_none_or(|ward| short_name(it) == ward));
     meant.find(|it| it.state() == WardState::Starting && it.copies.is_some())

@@ -57,6 +57,13 @@ impl OfNodes {
         }
         Ok(Some(chosen.into_iter().map(name_of).collect()))
     }
+
+    /// The wards on the selected nodes. It fails like [`names`](Self::names).
+    pub(crate) fn wards<'a>(&self, fleet: &'a Fleet) -> Result<Vec<&'a Ward>, Failure> {
+        let nodes = self.names(fleet)?;
+        let is_selected = |ward: &&Ward| nodes.as_ref().is_none_or(|nodes| nodes.contains(&*ward.node));
+        Ok(fleet.wards.iter().filter(is_selected).collect())
+    }
 }
 
 /// The node with this name. If there is none, all nodes whose names begin with it.
@@ -91,14 +98,10 @@ impl WardTarget {
     /// # Errors
     /// Fails if a name matches nothing (4), or is ambiguous (2).
     pub(crate) fn find<'a>(&self, fleet: &'a Fleet) -> Result<Vec<&'a Ward>, Failure> {
-        let nodes = self.of.names(fleet)?;
-        let is_selection = self.all || nodes.is_some();
+        let is_selection = self.all || self.of.names(fleet)?.is_some();
         let left: BTreeSet<_> = fleet.nodes.iter().filter(|node| node.left).map(name_of).collect();
-        let is_selected = |ward: &&Ward| {
-            !left.contains(ward.node.as_str())
-                && nodes.as_ref().is_none_or(|nodes| nodes.contains(ward.node.as_str()))
-        };
-        let selected: Vec<_> = fleet.wards.iter().filter(is_selected).collect();
+        let mut selected = self.of.wards(fleet)?;
+        selected.retain(|ward| !left.contains(ward.node.as_str()));
         let mut found = Vec::new();
         for name in &self.wards {
             match (is_selection, name.contains('/')) {
@@ -146,12 +149,7 @@ impl ListArgs {
     /// # Errors
     /// Fails if no node has such a name or label.
     pub(crate) fn wards<'a>(&self, fleet: &'a Fleet) -> Result<Vec<&'a Ward>, Failure> {
-        let names = self.of.names(fleet)?;
-        let shown = |ward: &&Ward| {
-            names.as_ref().is_none_or(|names| names.contains(ward.node.as_str()))
-                && self.is_ward_in_state(ward)
-        };
-        let found = fleet.wards.iter().filter(shown);
+        let found = self.of.wards(fleet)?.into_iter().filter(|ward| self.is_ward_in_state(ward));
         Ok(self.ordered(found.map(|ward| (Figures::of_ward(ward), ward)).collect()))
     }
 

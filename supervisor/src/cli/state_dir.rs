@@ -2,28 +2,25 @@
 //! `~/.local/state/wardkeep`. Commands work without them, so failures are not reported.
 
 use std::{
-    fs::{self, DirBuilder, File},
-    os::unix::fs::DirBuilderExt as _,
+    fs::{self, File},
     path::PathBuf,
     time::Duration,
 };
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use sha2::{Digest as _, Sha256};
+use wardkeep_console::project::{create_private_dir, state_dir};
 
 /// Older files are removed.
 const KEPT: Duration = Duration::from_secs(30 * 86_400);
 
 /// Opens the file of this kind for a key, or creates it.
 pub(crate) fn open(kind: &str, key: &str) -> Option<(PathBuf, File)> {
-    let dir = wardkeep_console::project::state_dir()?;
-    DirBuilder::new().recursive(true).mode(0o700).create(&dir).ok()?;
+    let dir = state_dir()?;
+    create_private_dir(&dir).ok()?;
     for entry in fs::read_dir(&dir).ok()?.flatten() {
-        if entry
-            .metadata()
-            .and_then(|it| it.modified())
-            .is_ok_and(|at| at.elapsed().is_ok_and(|age| age > KEPT))
-        {
+        let modified = entry.metadata().and_then(|it| it.modified());
+        if modified.is_ok_and(|at| at.elapsed().is_ok_and(|age| age > KEPT)) {
             let _ = fs::remove_file(entry.path());
         }
     }

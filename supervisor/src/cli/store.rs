@@ -8,7 +8,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value as Json, json};
 use tokio::task::spawn_blocking;
 use wardkeep_console::operator::{
     exit::{Exit, Failure},
@@ -29,17 +29,6 @@ use crate::cli::{
     state_dir, store_pointer,
 };
 
-/// Opens the shared store, if one is named, and finds the certificate authority.
-///
-/// # Errors
-/// Fails if the store cannot be used.
-pub(crate) async fn open(
-    session: &Session,
-    args: &StoreArgs,
-) -> Result<(Option<SharedStore>, AuthorityFile), Failure> {
-    open_for(&session.tls_dir, args).await
-}
-
 /// The certificate authority: in the store that is named, or else where the supervisor of this machine has it.
 ///
 /// # Errors
@@ -47,13 +36,20 @@ pub(crate) async fn open(
 pub(crate) async fn authority(session: &Session, args: &StoreArgs) -> Result<AuthorityFile, Failure> {
     let dir = session.certificate_dir();
     match store_pointer::read(&dir).map_err(Failure::usage) {
-        Ok(Some(used)) if args.store.is_none() => Ok(open_for(&dir, &used).await?.1),
+        Ok(Some(used)) if args.store.is_none() => Ok(open(&dir, &used).await?.1),
         Err(failure) if args.store.is_none() => Err(failure),
-        _ => Ok(open(session, args).await?.1),
+        _ => Ok(open(&session.tls_dir, args).await?.1),
     }
 }
 
-async fn open_for(tls_dir: &Path, args: &StoreArgs) -> Result<(Option<SharedStore>, AuthorityFile), Failure> {
+/// Opens the shared store, if one is named, and finds the certificate authority.
+///
+/// # Errors
+/// Fails if the store cannot be used.
+pub(crate) async fn open(
+    tls_dir: &Path,
+    args: &StoreArgs,
+) -> Result<(Option<SharedStore>, AuthorityFile), Failure> {
     let Some(url) = &args.store else { return Ok((None, AuthorityFile::of(tls_dir))) };
     let failed = |error: Error| match error.reason() {
         "STORE" => Failure::failed(error.to_string()),
@@ -73,17 +69,15 @@ pub(crate) async fn run(session: &Session, command: &StoreCommand) -> Result<Exi
     let TransferArgs { data_dir, mut store } = args.clone();
     let imports = matches!(command, StoreCommand::Import { .. });
     let no_hold = matches!(command, StoreCommand::Import { no_hold: true, .. });
-    if if imports { io::stdin().is_terminal() } else { io::stdout().is_terminal() } {
-        let how = if imports {
-            "import reads standard input; add `< FILE`"
-        } else {
-            "export is for programs; add `> FILE`"
-        };
-        return Err(Failure::usage(format!("an {how}")));
+    if imports && io::stdin().is_terminal() {
+        return Err(Failure::usage("an import reads standard input; add `< FILE`"));
+    }
+    if !imports && io::stdout().is_terminal() {
+        return Err(Failure::usage("an export is for programs; add `> FILE`"));
     }
     store.store.take_if(|_| data_dir.is_some());
     let secret = store.store_secret_file.as_deref().map(Secret::read).transpose()?;
-    let (shared, authority) = open(session, &store).await?;
+    let (shared, authority) = open(&session.tls_dir, &store).await?;
     let session = session.clone();
     let transfer = move || {
         // Before the export begins to read.
@@ -101,8 +95,11 @@ pub(crate) async fn run(session: &Session, command: &StoreCommand) -> Result<Exi
         let stores = stores.map_err(failed)?;
         let progress = |rows| session.out.progress(&format!("{rows} rows ..."));
         let transfer = Transfer { session: &session, authority, secret, progress: &progress };
-        if imports { transfer.import(stores, no_hold) } else { transfer.export(stores, stopped) }
-            .map_err(failed)?
+        if !imports {
+            return transfer.export(stores, stopped).map(|()| Exit::Ok).map_err(failed);
+        }
+        let (document, text) = transfer.import(stores, no_hold).map_err(failed)?;
+        session.out.result(&document, None::<&str>, &text)
     };
     spawn_blocking(transfer).await.map_err(|why| Failure::failed(why.to_string()))?
 }
@@ -142,7 +139,7 @@ struct Transfer<'a> {
 }
 
 impl Transfer<'_> {
-    fn export(self, stores: Stores, stopped: Option<Stopped>) -> Result<Result<Exit, Failure>, StoreError> {
+    fn export(self, stores: Stores, stopped: Option<Stopped>) -> Result<(), StoreError> {
         let sealed = match (self.authority.exists(), &self.secret) {
             (true, Some(secret)) => {
                 Some(self.authority.read().and_then(|it| secret.seal(&it)).map_err(StoreError::of)?)
@@ -158,10 +155,11 @@ impl Transfer<'_> {
         let note = |hash: &str| stopped.iter().for_each(|stopped| stopped.note(hash));
         let rows = stores.export(sealed, BufWriter::new(io::stdout().lock()), note, self.progress)?;
         self.session.out.progress(&format!("exported {}", count(rows, "row")));
-        Ok(Ok(Exit::Ok))
+        Ok(())
     }
 
-    fn import(self, stores: Stores, no_hold: bool) -> Result<Result<Exit, Failure>, StoreError> {
+    /// Returns the result as a document and as text.
+    fn import(self, stores: Stores, no_hold: bool) -> Result<(Json, String), StoreError> {
         let restore = |sealed: Vec<u8>| {
             let why = "the export has a certificate authority; name its secret with --store-secret-file";
             let secret = self.secret.as_ref().ok_or_else(|| StoreError::of(why))?;
@@ -196,6 +194,6 @@ impl Transfer<'_> {
             let what = "that must not be repeated, and may have run since the export; see: wardkeep job ls --state held";
             text += &self.session.out.paragraph(&format!("held {} {what}", count(held, "job")), 0);
         }
-        Ok(self.session.out.result(&document, None::<&str>, &text))
+        Ok((document, text))
     }
 }

@@ -43,7 +43,7 @@ enum Holder<'a> {
 pub(crate) async fn run(session: &Session, command: &TlsCommand, store: &StoreArgs) -> Result<Exit, Failure> {
     let file = &match command {
         TlsCommand::Status => AuthorityFile::of(&session.tls_dir),
-        TlsCommand::Init { .. } => store::open(session, store).await?.1,
+        TlsCommand::Init { .. } => store::open(&session.tls_dir, store).await?.1,
         _ => store::authority(session, store).await?,
     };
     match command {
@@ -112,16 +112,9 @@ fn init(
         "Start or restart `wardkeep serve supervisor`. Then run the line below on the machine of a node. \
          `wardkeep tls token` prints one for each further machine."
     };
-    let lines =
-        [format!("{state} {}. Back it up, and keep it secret.", file.path().display()), next.to_owned()];
-    token(
-        session,
-        file,
-        Holder::Role(Role::Node.name()),
-        None,
-        args,
-        &lines.map(|line| session.out.paragraph(&line, 0) + "\n").concat(),
-    )
+    let state = format!("{state} {}. Back it up, and keep it secret.", file.path().display());
+    let preamble = [state.as_str(), next].map(|line| session.out.paragraph(line, 0) + "\n").concat();
+    token(session, file, Holder::Role(Role::Node.name()), None, args, &preamble)
 }
 
 /// Creates a token, and prints `preamble` and the command that uses it.

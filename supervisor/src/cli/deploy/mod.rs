@@ -59,9 +59,7 @@ pub(crate) async fn run(session: &Session, args: &DeployArgs) -> Result<Exit, Fa
     {
         supplied = Some(Supplied::read(session, file, &request.shadowed_methods).await?);
     }
-    if !args.undo
-        && fleet.wards.iter().any(|it| short_name(it) == request.ward && containers::of(it).is_some())
-    {
+    if !args.undo && replicas(&fleet, &request.ward).any(|it| containers::of(it).is_some()) {
         session.out.progress("A deploy changes only the image. For edits of the compose file or .env, use `docker compose up -d`.");
     }
     // A release that has to prove itself needs only the question about its changes.
@@ -91,19 +89,18 @@ pub(crate) async fn run(session: &Session, args: &DeployArgs) -> Result<Exit, Fa
         };
     }
     let examples = changes::examples(session, &deploy).await;
-    let service = fleet.wards.iter().find(|it| short_name(it) == deploys::subject(&deploy));
-    let declaring = service.map_or(Declaring::InFile, Declaring::of);
+    let subject = deploys::subject(&deploy);
+    let declaring = replicas(&fleet, subject).next().map_or(Declaring::InFile, Declaring::of);
     let supplied = supplied.as_ref().map(Supplied::summary);
     let mut text = report(&deploy, args, &examples, supplied, declaring, &session.out);
     let mut on_other_releases = Vec::new();
     if deploy.stage() == DeployStage::End {
         let now = session.fleet().await.map(|(_, now)| now).unwrap_or_default();
-        let service = now.wards.iter().find(|it| short_name(it) == deploys::subject(&deploy));
-        let wards = service.into_iter().chain(followers(&now, deploys::subject(&deploy)));
+        let wards = replicas(&now, subject).take(1).chain(followers(&now, subject));
         let mut notes = Vec::from_iter(wards.map(|ward| about_compose(&deploy, ward, &session.out)));
         notes.dedup();
         text += &notes.concat();
-        on_other_releases = links::wards_on_other_releases(deploys::subject(&deploy), &now);
+        on_other_releases = links::wards_on_other_releases(subject, &now);
         for note in &on_other_releases {
             text += &session.out.paragraph(&one_line(&format!("Note: {note}")), 0);
         }
@@ -234,9 +231,7 @@ fn request(fleet: &Fleet, args: &DeployArgs) -> Result<(DeployRequest, String), 
     let wards = if wanted.contains('/') {
         vec![resolve::ward(fleet, wanted)?]
     } else {
-        let among =
-            fleet.wards.iter().filter(|it| chosen.as_ref().is_none_or(|nodes| nodes.contains(&*it.node)));
-        resolve::replicas(&Vec::from_iter(among), wanted)?
+        resolve::replicas(&args.of.wards(fleet)?, wanted)?
     };
     request.ward = wards.first().map(|ward| short_name(ward).to_owned()).unwrap_or_default();
     let is_http = wards.iter().filter_map(|ward| ward.spec.as_ref()).any(repeats::is_http);
@@ -248,12 +243,11 @@ fn request(fleet: &Fleet, args: &DeployArgs) -> Result<(DeployRequest, String), 
     }
     if chosen.is_some() || wanted.contains('/') {
         request.nodes = wards.iter().map(|ward| ward.node.clone()).collect();
-        let of_followers = BTreeSet::from_iter(followers(fleet, &request.ward).map(|it| it.node.clone()));
-        let is_chosen = |node: &String| chosen.as_ref().is_some_and(|nodes| nodes.contains(&**node));
-        let more = Vec::from_iter(
-            of_followers.into_iter().filter(|it| is_chosen(it) && !request.nodes.contains(it)),
-        );
-        request.nodes.extend(more);
+        for node in BTreeSet::from_iter(followers(fleet, &request.ward).map(|it| &it.node)) {
+            if chosen.as_ref().is_some_and(|nodes| nodes.contains(&**node)) && !request.nodes.contains(node) {
+                request.nodes.push(node.clone());
+            }
+        }
     }
     let copies: u32 = wards.iter().filter_map(|ward| ward.copies.as_ref()).map(|it| it.wanted).sum();
     let scope = format!("{}: {}, {}", request.ward, count(wards.len(), "node"), count(copies, "copy"));
@@ -261,10 +255,9 @@ fn request(fleet: &Fleet, args: &DeployArgs) -> Result<(DeployRequest, String), 
 }
 
 async fn start(session: &Session, request: DeployRequest) -> Result<Deploy, Failure> {
-    session.after_upgrade(|| try_start(session, request.clone())).await
-}
-
-async fn try_start(session: &Session, request: DeployRequest) -> Result<Deploy, Failure> {
-    let mut client = DeploysClient::new(session.channel(&session.supervisor).await?);
-    session.ask(client.start_deploy(session.request(request))).await
+    let start = || async {
+        let mut client = DeploysClient::new(session.channel(&session.supervisor).await?);
+        session.ask(client.start_deploy(session.request(request.clone()))).await
+    };
+    session.after_upgrade(start).await
 }

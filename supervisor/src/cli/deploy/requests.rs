@@ -2,7 +2,6 @@
 
 use std::{
     collections::{HashMap, hash_map::Entry},
-    convert::Infallible,
     fs::File,
     path::Path,
     time::Duration,
@@ -95,7 +94,7 @@ impl Supplied {
         session: &Session,
         fleet: &Fleet,
         deploy: watch::Receiver<Deploy>,
-    ) -> Infallible {
+    ) -> ! {
         let mut channels = HashMap::<String, CheckedChannel>::new();
         loop {
             sleep(PAUSE).await;

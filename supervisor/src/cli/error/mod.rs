@@ -45,11 +45,8 @@ pub(crate) async fn run(session: &Session, command: &ErrorCommand) -> Result<Exi
                 "error": documents::error(&error),
                 "caused_by": Vec::from_iter(caused_by),
             });
-            out.result(
-                &document,
-                [&error.id],
-                &(error_text::text(&error, out) + &error_trail::text(&steps, out)),
-            )
+            let text = error_text::text(&error, out) + &error_trail::text(&steps, out);
+            out.result(&document, [&error.id], &text)
         }
         ErrorCommand::Symbolize { id, exe } => symbolize::run(&find(session, id).await?, exe, out),
     }
@@ -106,14 +103,8 @@ fn table(groups: &[ErrorGroup], out: &Out, now: DateTime<Utc>) -> Table {
 
         for site in &group.sites {
             let what = format!("{}: {}", error_text::source_line(site), site.last_what);
-            let row = [
-                format!("- {}", site.count),
-                time(site.last_at),
-                String::new(),
-                String::new(),
-                id(&site.last_id),
-                what,
-            ];
+            let count = format!("- {}", site.count);
+            let row = [count, time(site.last_at), String::new(), String::new(), id(&site.last_id), what];
             table.row(row.map(Cell::from));
         }
     }

@@ -40,11 +40,8 @@ pub(super) async fn run(
             _ => session.ask(client.cancel_job(request)).await?,
         };
         let line = format!("{}: {}\n", job.id, job_state(job.state()));
-        session.out.result(
-            &json!({ "schema": "wardkeep.job/v1", "job": show::document(&job) }),
-            [&job.id],
-            &line,
-        )?;
+        let document = json!({ "schema": "wardkeep.job/v1", "job": show::document(&job) });
+        session.out.result(&document, [&job.id], &line)?;
     }
     Ok(Exit::Ok)
 }

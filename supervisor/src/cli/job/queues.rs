@@ -13,7 +13,7 @@ use wardkeep_console::operator::{
 };
 use wardkeep_proto::{
     duration,
-    v1::{self, JobState},
+    v1::{self, ChangeQueueRequest, JobState},
 };
 use wardkeep_report::{
     format::{age, count, exact, job_rate, millis, one_line, rfc3339},
@@ -45,31 +45,26 @@ pub(super) async fn pause(
     paused: bool,
 ) -> Result<Exit, Failure> {
     exists(&all(session, client.clone()).await?, queue)?;
-    let wanted =
-        v1::ChangeQueueRequest { name: queue.to_owned(), paused: Some(paused), ..Default::default() };
-    show(session, &[change(session, client, wanted).await?])
+    let wanted = ChangeQueueRequest { name: queue.to_owned(), paused: Some(paused), ..Default::default() };
+    change(session, client, wanted).await
 }
 
 pub(super) async fn limit(session: &Session, client: Client, args: &JobLimitArgs) -> Result<Exit, Failure> {
     let JobLimitArgs { queue, concurrency, rate, key_rate, tries, try_timeout, keep } = args.clone();
     let (timeout, keep) = (try_timeout.map(duration), keep.map(duration));
     let limits =
-        v1::ChangeQueueRequest { concurrency, rate, key_rate, tries, timeout, keep, ..Default::default() };
+        ChangeQueueRequest { concurrency, rate, key_rate, tries, timeout, keep, ..Default::default() };
     if limits == Default::default() {
         return Err(Failure::usage(
             "say what to limit: --concurrency, --rate, --key-rate, --tries, --try-timeout or --keep",
         ));
     }
-    let changed = change(session, client, v1::ChangeQueueRequest { name: queue, ..limits }).await?;
-    show(session, &[changed])
+    change(session, client, ChangeQueueRequest { name: queue, ..limits }).await
 }
 
-async fn change(
-    session: &Session,
-    mut client: Client,
-    wanted: v1::ChangeQueueRequest,
-) -> Result<v1::JobQueue, Failure> {
-    session.ask(client.change_queue(session.request(wanted))).await
+/// Changes a queue, and shows it.
+async fn change(session: &Session, mut client: Client, wanted: ChangeQueueRequest) -> Result<Exit, Failure> {
+    show(session, &[session.ask(client.change_queue(session.request(wanted))).await?])
 }
 
 pub(super) fn show(session: &Session, queues: &[v1::JobQueue]) -> Result<Exit, Failure> {

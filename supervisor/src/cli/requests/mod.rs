@@ -25,7 +25,7 @@ use wardkeep_proto::{
     requests::{SLOW, query::MAX_RECORDS},
     v1::{Fleet, RequestList, RequestQuery, RequestRecord},
 };
-use wardkeep_report::{format::one_line, names::short_name, requests::error_id};
+use wardkeep_report::{format::one_line, names::short_name, requests::error_id, services::takes_calls};
 
 use self::source::Source;
 use crate::cli::{
@@ -59,8 +59,7 @@ pub(crate) async fn run(session: &Session, args: &RequestsArgs) -> Result<Exit, 
         add_name(&mut query, name.trim_end_matches('…'), session, &source, &fleet).await?;
     }
 
-    let serving =
-        fleet.wards.iter().filter(|it| wardkeep_report::services::serves(it) || it.results.is_some());
+    let serving = fleet.wards.iter().filter(|it| takes_calls(it));
     if args.follow {
         let wards = if query.ward.is_empty() { serving.map(short_name).collect() } else { Vec::new() };
         return follow(session, &source, query, List::new(wards)).await;

@@ -17,15 +17,18 @@ use wardkeep_report::{
 /// What the list can be sorted by. The figures follow the first two.
 pub(super) const ORDERS: [&str; 6] = ["state", "name", "restarts", "oldest work", "memory", "calls"];
 
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub(super) enum View {
+    #[default]
     List,
     Story(String),
     Logs(String),
 }
 
 /// What keys are for at the moment.
+#[derive(Default)]
 pub(super) enum Input {
+    #[default]
     Commands,
     Filter,
     Question(Action, String),
@@ -38,6 +41,7 @@ pub(super) enum Effect {
 }
 
 /// A node, a ward, or a service on several nodes.
+#[derive(Default)]
 pub(super) struct Row {
     pub(super) name: String,
     pub(super) state: (String, Tone),
@@ -47,6 +51,7 @@ pub(super) struct Row {
     pub(super) note: String,
 }
 
+#[derive(Default)]
 pub(super) struct Screen {
     pub(super) summary: Summary,
     /// Why the supervisor does not answer.
@@ -70,24 +75,7 @@ pub(super) struct Screen {
 
 impl Screen {
     pub(super) fn new(summary: Summary, colour: bool) -> Self {
-        let (lost, rows, chosen, first, height, order, filter, text, below, message) = Default::default();
-        let (view, input) = (View::List, Input::Commands);
-        let mut screen = Self {
-            summary,
-            lost,
-            rows,
-            chosen,
-            first,
-            height,
-            order,
-            filter,
-            view,
-            text,
-            below,
-            input,
-            message,
-            colour,
-        };
+        let mut screen = Self { summary, colour, ..Self::default() };
         screen.list();
         screen
     }
@@ -127,19 +115,13 @@ impl Screen {
                 name: name.to_owned(),
                 state,
                 figures: [0.0, 0.0, memory, 0.0],
-                results: Default::default(),
-                note: String::new(),
+                ..Row::default()
             });
             rows.extend(wards_of(&summary.fleet, name).iter().map(|ward| {
                 let name = path(ward);
                 let (state, figures) = (summary.state(&name, ward_state(ward)), summary.figures(&name, ward));
-                Row {
-                    name,
-                    state,
-                    figures,
-                    results: services::figures(services::results(ward)),
-                    note: one_line(&ward.status),
-                }
+                let results = services::figures(services::results(ward));
+                Row { name, state, figures, results, note: one_line(&ward.status) }
             }));
         }
         rows.retain(|row| row.name.contains(&**filter) || row.state.0.contains(&**filter));
