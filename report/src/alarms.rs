@@ -236,8 +236,7 @@ fn as_callers_see_it(graph: &Graph<'_>, trail: &Trail, cause: &Cause, loss: Opti
         (None, None, None) => ("needed", format!("{name} has just been restarted")),
     };
     let others = and_list(cause.cycle.iter().map(|it| graph.vertices[*it].name.as_str()));
-    let cycle =
-        some(&others).map(|others| format!("; it is in a cycle of calls with {others}")).unwrap_or_default();
+    let cycle = some(&others).map_or_default(|others| format!("; it is in a cycle of calls with {others}"));
     it.is(kind, text + &cycle)
 }
 

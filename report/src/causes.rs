@@ -26,10 +26,10 @@ use crate::{
 const SLOW_FOR: Duration = Duration::from_secs(3);
 
 /// One long request can keep a small service from answering for this long. nginx gives up on a request then.
-const LONG_REQUEST: Duration = Duration::from_secs(60);
+const LONG_REQUEST: Duration = Duration::from_mins(1);
 
 /// Slowness that lasts longer is no burst.
-const DRAINS_WITHIN: Duration = Duration::from_secs(300);
+const DRAINS_WITHIN: Duration = Duration::from_mins(5);
 
 /// Calls that are quicker are not why somebody is late.
 const NOTICEABLE: Duration = Duration::from_millis(200);

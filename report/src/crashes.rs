@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// A ward that mostly runs for longer does its work between its crashes. Kubernetes forgets a crash after this time, too.
-const LONGEST_RUN: Duration = Duration::from_secs(600);
+const LONGEST_RUN: Duration = Duration::from_mins(10);
 
 /// A loop is over when the ward has run so many times as long as it usually did.
 const OVER_AFTER_RUNS: u32 = 3;
@@ -63,7 +63,7 @@ pub(crate) fn final_failure(ward: &Ward, all: &[Ward]) -> Option<String> {
 }
 
 pub(crate) fn last_error(ward: &Ward) -> String {
-    some(&ward.last_error_id).map(|id| format!(" [error {}]", id_prefix(id))).unwrap_or_default()
+    some(&ward.last_error_id).map_or_default(|id| format!(" [error {}]", id_prefix(id)))
 }
 
 #[cfg(test)]

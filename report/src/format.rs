@@ -137,7 +137,7 @@ pub fn next_try(retry: &v1::Retry, now: DateTime<Utc>) -> String {
 
 /// Which request all nodes refuse, and why.
 pub fn blocked_request(blocked: &BlockedRequest, now: DateTime<Utc>) -> String {
-    let method = blocked.request.as_ref().map(|request| request.method.as_str()).unwrap_or_default();
+    let method = blocked.request.as_ref().map_or_default(|request| request.method.as_str());
     let method = wardkeep_proto::protocol::full_name(method);
     let left = date(blocked.until).map(|until| (until - now).num_milliseconds().max(0).unsigned_abs());
     let (left, why, id) = (short_duration(left), &blocked.why, &blocked.error_id);

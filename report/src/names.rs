@@ -6,7 +6,7 @@ use wardkeep_proto::v1::{Fleet, Group, Node, NodeInfo, Ward};
 
 /// A node's name.
 pub fn name_of(node: &Node) -> &str {
-    node.info.as_ref().map(|i| i.name.as_str()).unwrap_or_default()
+    node.info.as_ref().map_or_default(|i| i.name.as_str())
 }
 
 /// The node with exactly this name.
@@ -26,12 +26,12 @@ pub(crate) fn connected(fleet: &Fleet) -> impl Iterator<Item = &NodeInfo> {
 
 /// A ward's name on its node.
 pub fn short_name(ward: &Ward) -> &str {
-    ward.spec.as_ref().map(|s| s.name.as_str()).unwrap_or_default()
+    ward.spec.as_ref().map_or_default(|s| s.name.as_str())
 }
 
 /// A group's name.
 pub fn group_name(group: &Group) -> &str {
-    group.spec.as_ref().map(|spec| spec.name.as_str()).unwrap_or_default()
+    group.spec.as_ref().map_or_default(|spec| spec.name.as_str())
 }
 
 /// `node/ward`.

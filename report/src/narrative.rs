@@ -101,7 +101,7 @@ fn evidence(event: &Event) -> String {
 
 fn silence(event: &Event) -> String {
     let last = event.evidence.as_ref().and_then(|evidence| millis(evidence.last_report));
-    last.map(|ms| format!("; its last report came {} before", short_duration(Some(ms)))).unwrap_or_default()
+    last.map_or_default(|ms| format!("; its last report came {} before", short_duration(Some(ms))))
 }
 
 fn decision(event: &Event, before: &[Event]) -> String {

@@ -198,7 +198,7 @@ mod tests {
         assert_eq!(of(node(), starting.clone()), problem(expected));
         assert_eq!(of(node(), Ward { started_at: ago(20), ..starting.clone() }), problem(""));
         let mut patient = starting;
-        let ten_minutes = wardkeep_proto::duration(std::time::Duration::from_secs(600));
+        let ten_minutes = wardkeep_proto::duration(std::time::Duration::from_mins(10));
         patient.spec.as_mut().unwrap().start_timeout = Some(ten_minutes);
         assert_eq!(of(node(), patient), problem(""));
     }

@@ -36,7 +36,7 @@ const TELLING_BOUND: f64 = 0.1;
 
 /// The p99 of some calls. Empty if none was timed.
 pub fn p99(calls: &TrialCalls) -> String {
-    to_duration(latencies(calls).p99).map(latency).unwrap_or_default()
+    to_duration(latencies(calls).p99).map_or_default(latency)
 }
 
 /// The numbers of lines say nothing to a reader.

@@ -73,7 +73,7 @@ impl<'a> Loss<'a> {
     pub(crate) fn sentence(&self) -> String {
         let LostRequests { ward, requests, status, abandoned_path, .. } = self.requests;
         let status = status.clone().unwrap_or_default();
-        let id = some(&status.error_id).map(|id| format!(" [error {}]", id_prefix(id))).unwrap_or_default();
+        let id = some(&status.error_id).map_or_default(|id| format!(" [error {}]", id_prefix(id)));
         let why = match (self.patience(), some(&status.error)) {
             (Some(waited), _) => {
                 let waited = latency(waited);

@@ -87,7 +87,7 @@ fn numbered(number: u32, name: &str) -> String {
 
 /// "release 2 (v1.4)", or "an unknown release".
 fn phrase(release: &WardRelease) -> String {
-    let name = some(&release.name).map(|name| format!(" ({name})")).unwrap_or_default();
+    let name = some(&release.name).map_or_default(|name| format!(" ({name})"));
     match (release.number, release.standing()) {
         (0, Standing::Adopted) => format!("an untried release{name}"),
         (0, Standing::Rejected) => "the files of the deploy that was stopped".to_owned(),

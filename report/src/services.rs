@@ -131,7 +131,7 @@ pub fn sum<'a>(parts: impl IntoIterator<Item = &'a CallResults>) -> CallResults 
 /// Calls a second, the share of failures, p50 and p99. Empty if there have been no calls lately.
 pub fn figures(results: Option<&CallResults>) -> [String; 4] {
     let Some(it) = results.filter(|it| it.calls > 0) else { return Default::default() };
-    let time = |time| to_duration(time).map(latency).unwrap_or_default();
+    let time = |time| to_duration(time).map_or_default(latency);
     [rough(it.per_second), format!("{}%", percent(it.failures, it.calls)), time(it.p50), time(it.p99)]
 }
 
@@ -241,9 +241,9 @@ impl<'a> Service<'a> {
             (some, all) => format!("{some} of {all} nodes ({})", list(nodes, MAX_NAMED)),
         };
         let error = parts().find_map(|it| it.failure.as_ref());
-        let why = error.map(|it| format!(": {} [error {}]", it.what, id_prefix(&it.id))).unwrap_or_default();
+        let why = error.map_or_default(|it| format!(": {} [error {}]", it.what, id_prefix(&it.id)));
         let kept = failing.iter().find_map(|(ward, _)| Some((&ward.node, some(&ward.worse_than_namesakes)?)));
-        let kept = kept.map(|(node, why)| format!("; on {node} {why}")).unwrap_or_default();
+        let kept = kept.map_or_default(|(node, why)| format!("; on {node} {why}"));
         Some(format!("{} {what}{to} on {place} since {since} UTC{why}{kept}", self.name))
     }
 

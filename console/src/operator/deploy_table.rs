@@ -38,7 +38,7 @@ fn usage(deploy: &Deploy) -> Table {
             continue;
         };
         let [new_cpu, old_cpu] =
-            [usage.new_cpu, usage.old_cpu].map(|it| to_duration(it).map(latency).unwrap_or_default());
+            [usage.new_cpu, usage.old_cpu].map(|it| to_duration(it).map_or_default(latency));
         table.row([
             (&target.node).into(),
             both(bytes(memory), bytes(usage.old_bytes)),

@@ -20,7 +20,7 @@ pub fn text(error: &Error, out: &Out) -> String {
     if !error.activities.is_empty() {
         return format!("{facts}\nWHAT IT WAS DOING\n{}", doing(error, out));
     }
-    let functions = error.hops.last().map(|origin| functions(origin, &error.id, out)).unwrap_or_default();
+    let functions = error.hops.last().map_or_default(|origin| functions(origin, &error.id, out));
     format!("{facts}\nSTACK, caller first\n{}{functions}", stack(&error.hops).render(out))
 }
 
@@ -207,7 +207,7 @@ pub fn group_title(group: &ErrorGroup) -> String {
 
 /// `file:line`.
 pub fn source_line(errors: &ErrorSite) -> String {
-    errors.site.as_ref().map(site).unwrap_or_default()
+    errors.site.as_ref().map_or_default(site)
 }
 
 #[cfg(test)]

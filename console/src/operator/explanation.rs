@@ -130,7 +130,7 @@ pub fn table(story: &[Sentence], events: &[Event], now: DateTime<Utc>, out: &Out
         table.row(["".into(), "no events are recorded".into()]);
     }
     for sentence in story {
-        let at = date(sentence.at).map(|at| at.format(format).to_string()).unwrap_or_default();
+        let at = date(sentence.at).map_or_default(|at| at.format(format).to_string());
         table.row([at.into(), (&sentence.text).into()]);
         if let Some(id) = &sentence.error_id {
             let id = if whole { id } else { id_prefix(id) };

@@ -31,8 +31,8 @@ pub fn table(nodes: &[&Node], fleet: &Fleet) -> Table {
             node_age(node, now(fleet)).into(),
             wards_of(fleet, &info.name).len().to_string().into(),
             figures.restarts.to_string().into(),
-            figures.memory.map(bytes).unwrap_or_default().into(),
-            figures.cpu.map(percent).unwrap_or_default().into(),
+            figures.memory.map_or_default(bytes).into(),
+            figures.cpu.map_or_default(percent).into(),
             info.pid.to_string().into(),
             (&info.machine).into(),
             // Without the usual scheme, the table fits 80 columns.

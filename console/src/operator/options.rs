@@ -32,7 +32,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     match humantime::parse_duration(text) {
         Ok(d) if d.is_zero() => Err("must be longer than 0".into()),
         // Adding a much longer time to a clock would overflow.
-        Ok(d) if d > Duration::from_secs(366 * 86_400) => Err("must be at most a year".into()),
+        Ok(d) if d > Duration::from_hours(366 * 24) => Err("must be at most a year".into()),
         Ok(d) => Ok(d),
         Err(e) => Err(e.to_string()),
     }

@@ -15,7 +15,7 @@ pub fn line_text(line: &OutputLine, out: &Out) -> String {
     let at = if out.format == Format::Wide || is_old {
         rfc3339(line.at).unwrap_or_default()
     } else {
-        date(line.at).map(|at| at.format("%H:%M:%S%.3fZ").to_string()).unwrap_or_default()
+        date(line.at).map_or_default(|at| at.format("%H:%M:%S%.3fZ").to_string())
     };
     let stream = match line.stream() {
         OutputStream::Stdout => "out",

@@ -56,7 +56,7 @@ impl List {
 
         for record in records {
             let (status, tone) = requests::status(record);
-            let note = some(&requests::note(record)).map(|note| format!(" ({note})")).unwrap_or_default();
+            let note = some(&requests::note(record)).map_or_default(|note| format!(" ({note})"));
             table.row([
                 started(record, is_wide).into(),
                 if is_wide { &record.id } else { requests::short_id(record) }.into(),
@@ -213,5 +213,5 @@ pub(crate) fn totals(fleet: &Fleet, ward: &str) -> Option<Table> {
 /// The same, under a heading.
 pub fn totals_text(fleet: &Fleet, ward: &str, out: &Out) -> String {
     let heading = out.paragraph(&format!("WHAT WARDKEEP DID, {TOTALS_SINCE}"), 0);
-    totals(fleet, ward).map(|table| format!("\n{heading}{}", table.render(out))).unwrap_or_default()
+    totals(fleet, ward).map_or_default(|table| format!("\n{heading}{}", table.render(out)))
 }

@@ -40,7 +40,7 @@ fn by_method(methods: &[CallResults]) -> Option<Table> {
 }
 
 fn failure(results: &CallResults) -> Cell {
-    results.failure.as_ref().map(|error| &error.what).map(Cell::from).unwrap_or_default()
+    results.failure.as_ref().map(|error| &error.what).map_or_default(Cell::from)
 }
 
 /// The calls of a ward by method, and by copy.

@@ -116,7 +116,7 @@ impl Session {
     /// The session for a change that grants work so much time to finish. The default timeout comes on top of that.
     pub fn granting(&self, time: Duration) -> Self {
         let more =
-            if self.timeout_is_given { Duration::ZERO } else { time.min(Duration::from_secs(366 * 86_400)) };
+            if self.timeout_is_given { Duration::ZERO } else { time.min(Duration::from_hours(366 * 24)) };
         Self { timeout: self.timeout + more, ..self.clone() }
     }
 

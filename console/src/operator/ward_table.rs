@@ -57,8 +57,8 @@ fn columns(name: String, ward: &Ward, now: DateTime<Utc>) -> [(&'static str, Cel
         ("WORK", ward.work_in_progress.to_string().into()),
         ("OLDEST", short_duration(millis(ward.oldest_work)).into()),
         ("DONE", ward.work_done.to_string().into()),
-        ("MEMORY", figures.memory.map(bytes).unwrap_or_default().into()),
-        ("CPU", figures.cpu.map(percent).unwrap_or_default().into()),
+        ("MEMORY", figures.memory.map_or_default(bytes).into()),
+        ("CPU", figures.cpu.map_or_default(percent).into()),
         ("CALLS/S", rate),
         ("FAILED", failed),
         ("P50", p50),
@@ -98,7 +98,7 @@ pub fn details(ward: &Ward, now: DateTime<Utc>) -> Table {
     };
     table.fact("incarnation", incarnation);
     table.fact("restarts", format!("{} ({})", ward.restarts, word(spec.restart())));
-    table.fact("quarantine", ward.retry.map(|retry| next_try(&retry, now)).unwrap_or_default());
+    table.fact("quarantine", ward.retry.map_or_default(|retry| next_try(&retry, now)));
     table.fact("group", &spec.group);
     table.fact("after", spec.after.join(" "));
     table.fact("work", work);
@@ -117,10 +117,10 @@ pub fn details(ward: &Ward, now: DateTime<Utc>) -> Table {
         table.fact("overload", refusal(calls, now).unwrap_or_default());
     }
     if let Some(copies) = &ward.copies {
-        let problem = some(&copies.problem).map(|problem| format!("; {problem}")).unwrap_or_default();
+        let problem = some(&copies.problem).map_or_default(|problem| format!("; {problem}"));
         table.fact("copies", format!("{} of {} ready{problem}", copies.ready, copies.wanted));
         for (index, process) in copies.processes.iter().chain(&copies.other_processes).enumerate() {
-            let doing = some(&process.doing).map(|doing| format!(", {doing}")).unwrap_or_default();
+            let doing = some(&process.doing).map_or_default(|doing| format!(", {doing}"));
             table.fact(
                 if index == 0 { "PIDs" } else { "" },
                 format!("{}: copy {}{doing}", process.pid, process.name),
@@ -143,7 +143,7 @@ pub fn details(ward: &Ward, now: DateTime<Utc>) -> Table {
         table.fact("fenced", late);
     }
     if let Some(usage) = &ward.usage {
-        let now = usage.cpu_cores.map(|cores| format!("{} now, ", percent(cores))).unwrap_or_default();
+        let now = usage.cpu_cores.map_or_default(|cores| format!("{} now, ", percent(cores)));
         table.fact("program", format!("PID {}, {}", usage.pid, count(usage.processes, "process")));
         table.fact("memory", format!("{} resident", bytes(usage.resident_bytes)));
         table.fact("CPU", format!("{now}{} in all", short_duration(millis(usage.cpu))));

@@ -36,7 +36,7 @@ pub(super) fn redirect(to: &str) -> Response<Body> {
 }
 
 /// How long a link in a folder works.
-const LINK_WORKS_FOR: Duration = Duration::from_secs(600);
+const LINK_WORKS_FOR: Duration = Duration::from_mins(10);
 
 /// Where the secrets of links are.
 enum Links {

@@ -136,7 +136,7 @@ pub async fn published(listener: TcpListener, session: Session, links: PathBuf, 
 async fn serve(listener: TcpListener, session: Session, login: Arc<Login>, stop: CancellationToken) {
     let site = Site::new(Source::new(Supervisor::At(session.clone())), Some(session), stop.clone());
     let access = Access { tls: None, public_metrics: false, error_buffer: ErrorBuffer::log_only() };
-    let (service, max_age) = (service(site, move |request| login.admit(request)), Duration::from_secs(3_600));
+    let (service, max_age) = (service(site, move |request| login.admit(request)), Duration::from_hours(1));
     web_port::serve(listener, service, access, Limits::default(), max_age, stop).await;
 }
 

@@ -118,9 +118,9 @@ pub(super) fn state((text, tone): (impl AsRef<str>, Tone)) -> Markup {
 
 /// The time in UTC, with the date unless it is today.
 pub(super) fn time(at: Option<Timestamp>, now: DateTime<Utc>) -> String {
-    date(at)
-        .map(|at| at.format(if at.date_naive() == now.date_naive() { "%T" } else { "%F %T" }).to_string())
-        .unwrap_or_default()
+    date(at).map_or_default(|at| {
+        at.format(if at.date_naive() == now.date_naive() { "%T" } else { "%F %T" }).to_string()
+    })
 }
 
 /// The names and values of `ward show` and its like.

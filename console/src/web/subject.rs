@@ -50,7 +50,7 @@ pub(super) async fn page(source: &Source, name: &str) -> Result<Page, Failure> {
             Some(ward) => output(source.output(fleet, ward).await, today),
             None => html! {},
         };
-    let calls = ward.map(result_tables::of_ward).unwrap_or_default();
+    let calls = ward.map_or_default(result_tables::of_ward);
     let mut blocks = vec![
         html! {
             h1 {

@@ -31,10 +31,10 @@ impl Findings {
         let (path, status) = (path(ward), some(&ward.status));
         let it = About::Ward(path.clone());
         let (state, tone) = ward_state(ward);
-        let retry = ward.retry.map(|retry| format!("; {}", next_try(&retry, now))).unwrap_or_default();
+        let retry = ward.retry.map_or_default(|retry| format!("; {}", next_try(&retry, now)));
         // It is the same problem until a try has succeeded.
         if ward.retry.is_some() && state != "quarantined" {
-            let status = status.map(|status| format!(" ({status})")).unwrap_or_default();
+            let status = status.map_or_default(|status| format!(" ({status})"));
             return self.problem(&it, "ward_gave_up", format!("{path} was quarantined{retry}{status}"));
         }
         if !ward.waits_for.is_empty() {
@@ -48,7 +48,7 @@ impl Findings {
             // The verdict of a ward that is down is an old one. "healthy" would mislead.
             let verdict = Some(word(ward.verdict())).filter(|verdict| verdict != "healthy");
             let why = status.filter(|status| *status != state).or(verdict.as_deref());
-            let why = why.filter(|why| *why != state).map(|why| format!(" ({why})")).unwrap_or_default();
+            let why = why.filter(|why| *why != state).map_or_default(|why| format!(" ({why})"));
             let is = match state.as_str() {
                 "quarantined" if spec.group.is_empty() => {
                     format!("gave up after {} in {}s", count(INTENSITY, "restart"), PERIOD.as_secs())
@@ -88,7 +88,7 @@ impl Findings {
             WardState::Starting => {
                 let long = since(ward.started_at).unwrap_or_default();
                 if long > millis(spec.start_timeout).unwrap_or(SLOW_START_MS) {
-                    let why = status.map(|status| format!(" ({status})")).unwrap_or_default();
+                    let why = status.map_or_default(|status| format!(" ({status})"));
                     let long = short_duration(Some(long));
                     self.problem(&it, "ward_down", format!("{path} has been starting for {long}{why}"));
                 }
@@ -164,7 +164,7 @@ impl Findings {
 
     pub(super) fn groups(&mut self, fleet: &Fleet) {
         for group in fleet.groups.iter().filter(|group| group.gave_up || group.retry.is_some()) {
-            let most = group.spec.as_ref().map(|spec| spec.intensity).unwrap_or_default();
+            let most = group.spec.as_ref().map_or_default(|spec| spec.intensity);
             let (name, restarts) = (group_name(group), count(most, "restart"));
             let then = match group.retry.map(|retry| (retry.next_at, next_try(&retry, now(fleet)))) {
                 Some((None, trying)) => trying,

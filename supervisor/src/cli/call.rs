@@ -138,7 +138,7 @@ fn winner<T>(response: &Response<T>, started: Instant) -> String {
     let served_by = response.metadata().get(SERVED_BY.as_str()).and_then(|name| name.to_str().ok());
     let node = served_by.and_then(|name| name.split('/').next());
     let Some(winner) = response.extensions().get::<Winner>() else {
-        let from = node.map(|node| format!(" by {node}")).unwrap_or_default();
+        let from = node.map_or_default(|node| format!(" by {node}"));
         return format!("answered{from} in {}", millis(started.elapsed()));
     };
     let node = node.unwrap_or(&winner.node);

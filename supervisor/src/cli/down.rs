@@ -28,7 +28,7 @@ const NOTED_WITHIN: Duration = Duration::from_secs(5);
 const ASK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// `up` ends within the graces of its programs. This only bounds the wait.
-const LONGEST_STOP: Duration = Duration::from_secs(24 * 3_600);
+const LONGEST_STOP: Duration = Duration::from_hours(24);
 
 /// Runs `down`. It succeeds if the project is not up.
 ///
@@ -95,8 +95,8 @@ async fn tell_progress(session: &Session) -> ! {
     let mut told = String::new();
     loop {
         sleep(ASK_INTERVAL).await;
-        let fleet = session.fleet().await.map(|(_, fleet)| fleet).unwrap_or_default();
-        let waits_for = fleet.supervisor.map(|it| it.stop_waits_for).unwrap_or_default();
+        let fleet = session.fleet().await.map_or_default(|(_, fleet)| fleet);
+        let waits_for = fleet.supervisor.map_or_default(|it| it.stop_waits_for);
         if !waits_for.is_empty() && waits_for != told {
             session.out.progress(&format!("waiting for {}", one_line(&waits_for)));
             told = waits_for;

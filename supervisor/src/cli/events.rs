@@ -223,7 +223,7 @@ fn add(table: &mut Table, event: &Event, format: Format) {
             text.into(),
         ]);
     } else {
-        let at = date(event.at).map(|at| at.format("%H:%M:%SZ").to_string()).unwrap_or_default();
+        let at = date(event.at).map_or_default(|at| at.format("%H:%M:%SZ").to_string());
         table.row([at.into(), place.into(), text.into()]);
     }
 }

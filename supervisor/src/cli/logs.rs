@@ -66,7 +66,7 @@ pub(crate) async fn run(session: &Session, args: &LogsArgs) -> Result<Exit, Fail
     let wards = chosen(&fleet, args, args.ward.as_deref())?;
     let sources = Vec::from_iter(wards.iter().map(|ward| Source::of(ward)));
     let wanted = WatchOutputRequest {
-        ward: args.ward.as_ref().and(sources.first()).map(|it| it.ward.clone()).unwrap_or_default(),
+        ward: args.ward.as_ref().and(sources.first()).map_or_default(|it| it.ward.clone()),
         newest: args.limit.unwrap_or(0),
         since: since(args.since.as_ref(), format::now(&fleet)),
         ..Default::default()

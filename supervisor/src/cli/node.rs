@@ -222,7 +222,7 @@ fn describe(node: &Node, fleet: &Fleet) -> String {
     let name = name_of(node);
     let wards = wards_of(fleet, name);
     let busy: u64 = wards.iter().map(|ward| ward.work_in_progress).sum();
-    let pid = node.info.as_ref().map(|info| info.pid).unwrap_or_default();
+    let pid = node.info.as_ref().map_or_default(|info| info.pid);
     match node.launcher.as_str() {
         _ if node.left => format!("{name} (left)"),
         _ if node.attending => {

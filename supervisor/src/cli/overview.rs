@@ -68,7 +68,7 @@ fn rows<'a>(nodes: impl IntoIterator<Item = Entry<'a>>, now: DateTime<Utc>) -> T
         cells[1] = "node".into();
         cells[2] = state_cell(node_state(node));
         cells[4] = node_age(node, now).into();
-        cells[ward_table::COLUMNS - 1] = node.info.as_ref().map(labels).unwrap_or_default().into();
+        cells[ward_table::COLUMNS - 1] = node.info.as_ref().map_or_default(labels).into();
         table.row(cells);
         for ward in wards {
             table.row(ward_table::cells(format!("└ {}", short_name(ward)), ward, now));
@@ -115,8 +115,8 @@ fn summary(fleet: &Fleet) -> Table {
             well(healthy, wards.len()),
             sum.restarts.to_string().into(),
             sum.work.to_string().into(),
-            sum.memory.map(bytes).unwrap_or_default().into(),
-            sum.cpu.map(percent).unwrap_or_default().into(),
+            sum.memory.map_or_default(bytes).into(),
+            sum.cpu.map_or_default(percent).into(),
         ]);
     }
     table
@@ -150,7 +150,7 @@ fn by_name(fleet: &Fleet) -> BTreeMap<(String, String), Vec<&Ward>> {
         let mut groups: BTreeMap<(String, String), Vec<&Ward>> = BTreeMap::new();
         for ward in &fleet.wards {
             let name = if named { short_name(ward) } else { "all wards" };
-            let kind = word(ward.spec.as_ref().map(WardSpec::kind).unwrap_or_default());
+            let kind = word(ward.spec.as_ref().map_or_default(WardSpec::kind));
             groups.entry((name.to_owned(), kind)).or_default().push(ward);
         }
         groups

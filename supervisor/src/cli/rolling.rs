@@ -19,7 +19,7 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 const SCALE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The node ends the wait long before, if a copy does not become ready. This only bounds it.
-const LONGEST_ROLL: Duration = Duration::from_secs(6 * 3_600);
+const LONGEST_ROLL: Duration = Duration::from_hours(6);
 
 /// Makes a change on a node, and shows what its new copies are waiting for. `ward` is `None` if any ward may be restarted.
 ///
@@ -82,7 +82,7 @@ async fn follow(session: &Session, node: &str, ward: Option<&str>) -> Failure {
     let mut told = String::new();
     loop {
         sleep(LOOK_INTERVAL).await;
-        let fleet = session.fleet().await.map(|(_, fleet)| fleet).unwrap_or_default();
+        let fleet = session.fleet().await.map_or_default(|(_, fleet)| fleet);
         if let Some(starting) = starting(&fleet, node, ward) {
             seen_at = Instant::now();
             let notice = starting.copies.as_ref().map_or("", |copies| &copies.notice);

@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 use wardkeep_console::project::{create_private_dir, state_dir};
 
 /// Older files are removed.
-const KEPT: Duration = Duration::from_secs(30 * 86_400);
+const KEPT: Duration = Duration::from_hours(30 * 24);
 
 /// Opens the file of this kind for a key, or creates it.
 pub(crate) fn open(kind: &str, key: &str) -> Option<(PathBuf, File)> {

@@ -26,7 +26,7 @@ use crate::cli::{
     store,
 };
 
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);
 
 /// Whom a token is for.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -152,7 +152,7 @@ fn token(
         Some(file) => (None, format!("--token-file {}", file.display())),
         None => (Some(token.clone()), token),
     };
-    let named = |flag| name.map(|name| format!(" {flag} {name}")).unwrap_or_default();
+    let named = |flag| name.map_or_default(|name| format!(" {flag} {name}"));
     let command = match holder {
         Holder::Role(_) => format!("wardkeep join {argument}{}", named("--name")),
         Holder::Up if token.is_some() => format!("wardkeep up --join {argument}{}", named("--node-name")),
@@ -326,7 +326,7 @@ pub(crate) async fn join(session: &Session, args: &JoinArgs) -> Result<Exit, Fai
         true => next.to_owned(),
         false => format!("{next} --tls-dir {}", dir.display()),
     };
-    let replaced = replaced.map(|old| format!(" It replaces that of {old}.")).unwrap_or_default();
+    let replaced = replaced.map_or_default(|old| format!(" It replaces that of {old}."));
     let text = format!("Joined as {identity}. The certificate is in {}.{replaced}", dir.display());
     let document = json!({ "schema": "wardkeep.join/v1", "identity": identity.to_string(), "dir": dir.display().to_string() });
     session.out.result(&document, [identity], &format!("{}Next: {next}\n", session.out.paragraph(&text, 0)))

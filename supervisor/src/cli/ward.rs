@@ -210,17 +210,17 @@ fn effect(action: Action, outcome: &WardOutcome) -> Result<String, Failure> {
         state => action == Action::Stop && state != WardState::Stopped,
     };
     if is_wrong {
-        let note = some(&after.status).map(|status| format!(" ({status})")).unwrap_or_default();
+        let note = some(&after.status).map_or_default(|status| format!(" ({status})"));
         let state = state_phrase(&word(after.state()));
         return Err(Failure::failed(format!("it is {state} now{note}")));
     }
-    let from = outcome.before.as_ref().map(|before| before.incarnation).unwrap_or_default();
+    let from = outcome.before.as_ref().map_or_default(|before| before.incarnation);
     Ok(match action {
         Action::Start => format!("started, incarnation {}", after.incarnation),
         Action::Stop => "stopped".to_owned(),
         Action::Restart { .. } => {
             let release = outcome.before.as_ref().and_then(|before| releases::after_restart(before, after));
-            let release = release.map(|it| format!("; {}", one_line(&it))).unwrap_or_default();
+            let release = release.map_or_default(|it| format!("; {}", one_line(&it)));
             format!("restarted, incarnation {from} -> {}{release}", after.incarnation)
         }
         Action::Unblock => {

@@ -72,6 +72,6 @@ pub struct DeployArgs {
 
 fn time(text: &str) -> Result<Duration, String> {
     let time = humantime::parse_duration(text).map_err(|error| error.to_string())?;
-    let is_short = time <= Duration::from_secs(86_400);
+    let is_short = time <= Duration::from_hours(24);
     is_short.then_some(time).ok_or_else(|| "it can be a day at most; minutes are written 5m".to_owned())
 }

@@ -95,7 +95,7 @@ pub(crate) async fn run(session: &Session, args: &DeployArgs) -> Result<Exit, Fa
     let mut text = report(&deploy, args, &examples, supplied, declaring, &session.out);
     let mut on_other_releases = Vec::new();
     if deploy.stage() == DeployStage::End {
-        let now = session.fleet().await.map(|(_, now)| now).unwrap_or_default();
+        let now = session.fleet().await.map_or_default(|(_, now)| now);
         let wards = replicas(&now, subject).take(1).chain(followers(&now, subject));
         let mut notes = Vec::from_iter(wards.map(|ward| about_compose(&deploy, ward, &session.out)));
         notes.dedup();
@@ -233,7 +233,7 @@ fn request(fleet: &Fleet, args: &DeployArgs) -> Result<(DeployRequest, String), 
     } else {
         resolve::replicas(&args.of.wards(fleet)?, wanted)?
     };
-    request.ward = wards.first().map(|ward| short_name(ward).to_owned()).unwrap_or_default();
+    request.ward = wards.first().map_or_default(|ward| short_name(ward).to_owned());
     let is_http = wards.iter().filter_map(|ward| ward.spec.as_ref()).any(repeats::is_http);
     request.expected_changes = expected(is_http.then_some(&request.ward))?;
     if is_http && let Some(file) = &args.requests {

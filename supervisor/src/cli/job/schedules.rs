@@ -31,12 +31,12 @@ pub(super) fn show(session: &Session, queues: &[v1::JobQueue]) -> Result<Exit, F
             (&schedule.name).into(),
             (&schedule.cron).into(),
             latest.map_or_else(|| "none".into(), |run| state_cell(show::state(run.state()))),
-            latest.map(|run| age(run.scheduled_at, now)).unwrap_or_default().into(),
+            latest.map_or_default(|run| age(run.scheduled_at, now)).into(),
             next.or_else(|| rfc3339(state.next_at)).unwrap_or_else(|| "never".into()).into(),
             state.skipped.to_string().into(),
             (&schedule.time_zone).into(),
             some(&schedule.ward).map_or(schedule.method.clone(), |ward| format!("ward {ward}")).into(),
-            latest.map(|run| run.job_id.clone()).unwrap_or_default().into(),
+            latest.map_or_default(|run| run.job_id.clone()).into(),
         ]);
         for note in problem(schedule, state, now).into_iter().chain(held_up(state)) {
             notes.extend(["\n", &out.paragraph(&one_line(&format!("{} {note}", schedule.name)), 0)]);

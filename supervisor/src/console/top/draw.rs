@@ -75,7 +75,7 @@ fn head(screen: &Screen, width: usize, room: usize) -> Vec<Line<'static>> {
     let mut lines = item(shape(summary.tone), &summary.sentence, style(screen, summary.tone).bold());
     let mut left = if screen.view == View::List { summary.explained.len() + summary.more.len() } else { 0 };
     for it in summary.explained.iter().take(left) {
-        let since = it.since.map(|since| format!(", down for {}", age(Some(since), at))).unwrap_or_default();
+        let since = it.since.map_or_default(|since| format!(", down for {}", age(Some(since), at)));
         let mut next = item(shape(it.tone), &format!("{}{since}", it.finding.text), style(screen, it.tone));
         let details = it.evidence().into_iter().filter(|(_, text)| !it.finding.text.contains(text));
         let step = it.next.clone().filter(|_| it.tone == Tone::Bad || room > 15).map(|next| ("Next", next));

@@ -128,7 +128,7 @@ async fn text(source: &Source, summary: &Summary, view: &View, out: &Out) -> Res
             {
                 text += &format!("\nWHAT IT WAS DOING\n{}", error_text::doing(&error, out));
             }
-            text += &result_tables::render(&ward.map(result_tables::of_ward).unwrap_or_default(), out);
+            text += &result_tables::render(&ward.map_or_default(result_tables::of_ward), out);
             let present =
                 explanation::headline(fleet, name, Some(subject), &explanation::budgets(fleet, name, ward));
             Ok(format!("{text}\n{}", out.paragraph(present.trim_end(), 0)))
