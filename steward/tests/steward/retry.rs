@@ -81,7 +81,7 @@ fn a_ward_that_runs_for_seconds_before_it_fails_has_not_recovered() {
 }
 
 #[test]
-fn when_one_ward_recovers_its_namesakes_are_tried_at_once() {
+fn when_one_ward_recovers_its_replicas_are_tried_at_once() {
     let mut world = alone(steward()).with_node("m", vec![WardSpec::new("a"), WardSpec::new("b")]);
     let all = [id("a"), WardId::new("m", "a"), WardId::new("m", "b")];
     world.run(secs(1));

@@ -1,4 +1,4 @@
-//! The rule for results, in simulated pools: how fast it finds a broken sibling, and that it convicts no healthy one.
+//! The rule for results, in simulated pools: how fast it finds a broken sibling, and that no healthy one becomes an outlier.
 
 use std::{ops::Range, time::Duration};
 
@@ -111,7 +111,7 @@ impl Pool {
         }
     }
 
-    /// The first member that is convicted, and how many seconds after the onset.
+    /// The first member that becomes an outlier, and how many seconds after the onset.
     fn run(mut self) -> Option<(usize, f64)> {
         let mut next_call = 0.0;
         for tick in 1..(END * 4.0) as usize {
@@ -129,9 +129,9 @@ impl Pool {
                 }
             }
             self.siblings.judge(at);
-            let is_convicted =
+            let is_outlier =
                 |member: &&usize| matches!(self.siblings.standing(member), Standing::Convicted(_));
-            if let Some(member) = self.siblings.suspects().find(is_convicted) {
+            if let Some(member) = self.siblings.suspects().find(is_outlier) {
                 return Some((*member, now - ONSET));
             }
         }
@@ -139,7 +139,7 @@ impl Pool {
     }
 }
 
-/// Half of the pools are copies on a node, and half are namesakes at a supervisor.
+/// Half of the pools are copies on a node, and half are replicas at a supervisor.
 fn seeds() -> impl Iterator<Item = (u64, bool)> {
     // In these four, a burst of poison meets a copy that is suspected by chance.
     let rare = [1_200, 6_400, 9_750, 9_950].into_iter().filter(|_| !wardkeep_kit::long());
@@ -147,20 +147,20 @@ fn seeds() -> impl Iterator<Item = (u64, bool)> {
 }
 
 #[test]
-fn no_healthy_sibling_is_convicted_under_noise_shared_outages_and_poison() {
+fn no_healthy_sibling_becomes_an_outlier_under_noise_shared_outages_and_poison() {
     let trouble = |dice: &mut Dice| {
         let outages = Trouble::Outages(dice.one_of(&[0.2, 0.5, 1.0]), dice.one_of(&[0.3, 2.0, 12.0, 60.0]));
         dice.one_of(&[Trouble::None, Trouble::Poison, outages, outages])
     };
-    let convicted = |(seed, is_reported)| {
+    let outlier_of = |(seed, is_reported)| {
         let pool = Pool::new(seed, is_reported, trouble);
         let story =
             format!("seed {seed}: {:?}, {} members, {} calls/s", pool.trouble, pool.members, pool.rate);
         pool.run().map(|found| format!("{story}: {found:?}"))
     };
-    let convicted: Vec<_> = seeds().filter_map(convicted).collect();
-    println!("healthy siblings convicted: {} in {} pools", convicted.len(), seeds().count());
-    assert_eq!(convicted, [""; 0]);
+    let outliers: Vec<_> = seeds().filter_map(outlier_of).collect();
+    println!("healthy siblings that became outliers: {} in {} pools", outliers.len(), seeds().count());
+    assert_eq!(outliers, [""; 0]);
 }
 
 #[test]
@@ -216,7 +216,7 @@ fn a_replacement_that_is_as_bad_is_not_replaced_until_it_has_been_well() {
 }
 
 #[test]
-fn a_broken_member_is_convicted_however_many_calls_it_gets() {
+fn a_broken_member_becomes_an_outlier_however_many_calls_it_gets() {
     for rate in [10, 100, 1_000, 100_000] {
         let mut siblings = Siblings::default();
         for second in 0..20 {
@@ -231,15 +231,15 @@ fn a_broken_member_is_convicted_however_many_calls_it_gets() {
 }
 
 #[test]
-fn half_of_the_members_can_be_convicted_but_not_most_and_none_that_may_fail() {
-    let convicted = |broken: &[usize], tolerated| {
+fn half_of_the_members_can_be_outliers_but_not_most_and_none_that_may_fail() {
+    let outliers = |broken: &[usize], tolerated| {
         let mut siblings = Siblings::default();
         siblings.tolerate(tolerated);
         calls(&mut siblings, 0..10, &[]);
         calls(&mut siblings, 10..60, broken);
         (0..4).filter(|member| matches!(siblings.standing(member), Standing::Convicted(_))).count()
     };
-    assert_eq!([convicted(&[0, 1], 0.1), convicted(&[0, 1, 2], 0.1), convicted(&[0], 1.0)], [2, 0, 0]);
+    assert_eq!([outliers(&[0, 1], 0.1), outliers(&[0, 1, 2], 0.1), outliers(&[0], 1.0)], [2, 0, 0]);
 }
 
 /// Both members answer at once for a minute. Then each ends a call each second, which at member 0 has taken `took(second)`.
@@ -256,7 +256,7 @@ fn standing_after_slow_calls(took: impl Fn(u64) -> Duration) -> Standing {
 }
 
 #[test]
-fn slow_calls_convict_only_if_they_have_begun_after_the_suspicion() {
+fn slow_calls_make_an_outlier_only_if_they_have_begun_after_the_suspicion() {
     let of_new_calls = standing_after_slow_calls(|_| Duration::from_secs(1));
     assert!(matches!(of_new_calls, Standing::Convicted(_)), "{of_new_calls:?}");
 
@@ -282,7 +282,7 @@ fn calls_with(siblings: &mut Siblings<usize>, members: usize, tenths: Range<u64>
 
 #[test]
 fn a_member_that_fails_takes_the_place_of_a_slow_one_only_if_there_is_no_other() {
-    // The slow one is a suspect after 12 s, and convicted after 30 s.
+    // The slow one is a suspect after 12 s, and an outlier after 30 s.
     for (members, onset, expected) in
         [(2, 120, vec![1]), (3, 120, vec![1]), (3, 300, vec![1]), (4, 120, vec![0, 1])]
     {

@@ -55,7 +55,7 @@ async fn a_shared_outage_is_one_problem_that_restarts_nothing_and_ends_by_itself
 }
 
 #[tokio::test]
-async fn a_ward_that_fails_where_its_namesakes_succeed_is_restarted() {
+async fn a_ward_that_fails_where_its_replicas_succeed_is_restarted() {
     with_lab(async |lab| {
         let nodes = nodes(lab, "").await;
         nodes[1].ask("break").await;

@@ -43,7 +43,8 @@ async fn a_broken_and_a_frozen_copy_are_avoided_and_reported_but_kept() {
         };
         let load = async {
             loop {
-                // On a busy machine, quick requests look slow at all copies. After such a shared trouble, nobody is convicted for a while.
+                // On a busy machine, quick requests look slow at all copies. After such a shared trouble, no copy
+                // becomes an outlier for a while.
                 _ = ask("POST /save?0.05").await;
                 sleep(Duration::from_millis(5)).await;
             }
