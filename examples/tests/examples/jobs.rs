@@ -12,6 +12,7 @@ use tonic::{
 use wardkeep::supervisor::Supervisor;
 use wardkeep_client::{Job as Call, Jobs};
 use wardkeep_examples::pb::{TroubleReply, TroubleRequest, trouble_request::Kind};
+use wardkeep_kit::{ms, poll_until};
 use wardkeep_proto::v1::{
     AddJobsRequest, Fleet, GetJobRequest, Job, JobRecord, JobRequest, JobState, ListJobsRequest, NewJob,
     NodeRequest, jobs_client::JobsClient, operator_client::OperatorClient,
@@ -85,9 +86,8 @@ async fn jobs_are_done_although_nodes_and_the_supervisor_die() {
             assert_eq!(add(&mut client, jobs.to_vec()).await.unwrap().len(), jobs.len());
         }
         for kill in 0..KILLS {
-            while count(&mut client, JobState::Done).await < ((kill + 1) * total / (KILLS + 2)) as u64 {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
+            let enough = ((kill + 1) * total / (KILLS + 2)) as u64;
+            poll_until(ms(5), async || count(&mut client, JobState::Done).await >= enough).await;
             // A job that is there whenever a node dies would be suspected. So those of the last one have to end first.
             let mut quiet = 0;
             while quiet < 5 {

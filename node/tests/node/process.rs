@@ -12,15 +12,12 @@ use wardkeep_proto::v1::WardState;
 use crate::support::*;
 
 async fn read_pid(file: &Path) -> u32 {
-    loop {
-        if let Ok(text) = std::fs::read_to_string(file)
-            && let Ok(pid) = text.trim().parse()
-            && text.ends_with('\n')
-        {
-            return pid;
-        }
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    poll_for(ms(5), async || {
+        let text = std::fs::read_to_string(file).ok()?;
+        // The line is complete once it has its newline.
+        text.strip_suffix('\n')?.trim().parse().ok()
+    })
+    .await
 }
 
 fn folder() -> (tempfile::TempDir, PathBuf) {

@@ -3,7 +3,7 @@
 use std::fs;
 
 use nix::sys::signal::Signal;
-use wardkeep_kit::{Process, until};
+use wardkeep_kit::{Process, ms, poll_for, until};
 use wardkeep_proto::v1::WardState;
 
 use crate::binary::{Site, serve, within};
@@ -34,13 +34,11 @@ fn alone(site: &Site) -> Process {
 }
 
 async fn status_says(site: &Site, text: &str) -> i32 {
-    loop {
+    poll_for(ms(50), async || {
         let (code, status, _) = site.run(&["status"]).await;
-        if status.contains(text) {
-            return code;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-    }
+        status.contains(text).then_some(code)
+    })
+    .await
 }
 
 #[tokio::test]

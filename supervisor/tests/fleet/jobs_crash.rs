@@ -14,7 +14,7 @@ use tonic::{
     Request, Response, Status,
     transport::{Channel, Endpoint},
 };
-use wardkeep_kit::LocalNode;
+use wardkeep_kit::{LocalNode, ms, poll_for};
 use wardkeep_node::{Node, Ward};
 use wardkeep_proto::{
     Error,
@@ -82,17 +82,15 @@ async fn node(site: &Site) -> (LocalNode, Worker) {
 /// Waits until all jobs have ended. Returns how many are dead.
 async fn all_ended(client: &mut JobsClient<Channel>) -> u64 {
     let goes_on = [JobState::Waiting, JobState::Running, JobState::Failed];
-    loop {
+    poll_for(ms(20), async || {
         let queues = client.list_jobs(ListJobsRequest::default()).await.unwrap().into_inner().queues;
         let of = |states: &[JobState]| -> u64 {
             let counts = queues.iter().flat_map(|queue| &queue.counts);
             counts.filter(|count| states.contains(&count.state())).map(|count| count.jobs).sum()
         };
-        if of(&goes_on) == 0 {
-            return of(&[JobState::Dead]);
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-    }
+        (of(&goes_on) == 0).then(|| of(&[JobState::Dead]))
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

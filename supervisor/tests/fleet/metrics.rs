@@ -6,7 +6,6 @@ use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
     sync::watch,
-    time::sleep,
 };
 
 use crate::fleet_support::*;
@@ -31,13 +30,11 @@ async fn get_at(address: SocketAddr, host: &str, path: &str, headers: &str) -> S
 
 /// Scrapes until the answer has all these lines.
 async fn until(address: SocketAddr, lines: &[&str]) -> String {
-    loop {
+    poll_for(ms(20), async || {
         let text = get(address, "/metrics", "").await;
-        if lines.iter().all(|line| text.lines().any(|it| it == *line)) {
-            return text;
-        }
-        sleep(Duration::from_millis(20)).await;
-    }
+        lines.iter().all(|line| text.lines().any(|it| it == *line)).then_some(text)
+    })
+    .await
 }
 
 #[tokio::test]

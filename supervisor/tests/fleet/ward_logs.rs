@@ -112,9 +112,8 @@ async fn wards_without_output_are_refused_and_readers_are_limited() {
         assert_eq!(error(&full).code(), Code::ResourceExhausted);
         // Readers that have left make room for others.
         readers.clear();
-        while sup.operator.clone().watch_output(watch("n", "p", true)).await.is_err() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        let has_room = async || sup.operator.clone().watch_output(watch("n", "p", true)).await.is_ok();
+        poll_until(ms(5), has_room).await;
         // A node that is disconnected has no output to read.
         drop(node);
         sup.node("n", |n| !n.attending).await;

@@ -6,6 +6,8 @@
 //! * [`Process`] is a process of its own. The test reads what it prints.
 //! * [`Postgres`] is a database server.
 //! * [`FleetView`] is what a supervisor shows to operators.
+//! * [`until`], [`poll_until`] and [`eventually`] wait for a condition. [`within`] fails a test that hangs.
+//! * [`repeat`] is load, and [`during`] keeps it up while the test does something else.
 //! * [`skip`] is the one way to skip a test. [`own_process`] and [`alone`] keep a test apart from the others.
 //!
 //! No two tests get the same port. What a test does not stop ends when it is dropped. Every function
@@ -16,49 +18,29 @@ mod cargo;
 mod fleet;
 pub mod frames;
 mod isolation;
+mod load;
 mod local;
 mod peers;
 mod ports;
 mod postgres;
 mod process;
 mod python;
-
-use std::time::Duration;
+mod wait;
 
 pub use cargo::{example, flags_for_library};
 pub use fleet::{Events, FleetView, node, ward};
 pub use isolation::{alone, assert_passed, only_test, only_this_test, own_process};
+pub use load::{during, repeat};
 pub use local::{LocalNode, Running, find};
 pub use peers::{installed, shell, skip};
 pub use ports::{free_address, single_connection, until_free};
 pub use postgres::Postgres;
 pub use process::{FullStream, Printed, Process, lives, signal};
 pub use python::python;
-use tokio::time::sleep;
 use tracing_subscriber::EnvFilter;
-
-/// How long a test may take, or wait for something.
-pub const PATIENCE: Duration = Duration::from_secs(30);
-
-/// Runs a test, and fails if it hangs.
-pub fn within<T>(test: impl Future<Output = T>) -> impl Future<Output = T> {
-    within_time(PATIENCE, test)
-}
-
-/// Runs a test that may take this long.
-pub fn within_time<T>(limit: Duration, test: impl Future<Output = T>) -> impl Future<Output = T> {
-    isolation::share_cores();
-    // Tests are large, and their threads have small stacks.
-    let test = Box::pin(test);
-    async move {
-        tokio::select! {
-            done = test => done,
-            // This is not a timeout around the test, so that the values that this panic drops can still report
-            // how far the test was.
-            () = sleep(limit) => panic!("the test hangs"),
-        }
-    }
-}
+pub use wait::{
+    PATIENCE, eventually, in_time, ms, poll_for, poll_until, retry_for, until, within, within_time,
+};
 
 /// Whether tests that repeat something do so for much longer. `WARDKEEP_LONG=1` asks for that.
 pub fn long() -> bool {
@@ -68,13 +50,6 @@ pub fn long() -> bool {
 /// How often a test repeats something: `quick` times, or `thorough` times in a [`long`] run.
 pub fn scaled<T>(quick: T, thorough: T) -> T {
     if long() { thorough } else { quick }
-}
-
-/// Waits until the condition is true.
-pub async fn until(mut so: impl FnMut() -> bool) {
-    while !so() {
-        sleep(Duration::from_millis(5)).await;
-    }
 }
 
 /// Makes the log part of the test's output, which cargo shows if the test fails. `RUST_LOG` selects the lines.

@@ -4,25 +4,16 @@ use std::{
     collections::BTreeMap,
     env,
     fs::File,
-    future::Future,
     io::{Read as _, Seek as _},
     path::PathBuf,
     process::Stdio,
-    time::Duration,
 };
 
 use tokio::process::Command;
 use wardkeep::supervisor::{Launch, LaunchKind, Supervisor, SupervisorBuilder};
-pub use wardkeep_kit::{FleetView, LocalNode, Process, Running, python, signal, within_time};
+pub use wardkeep_kit::{FleetView, LocalNode, Process, Running, in_time, python, signal, within_time};
 use wardkeep_node::NodeBuilder;
 use wardkeep_proto::v1::{Fleet, WardState};
-
-pub async fn in_time<T>(seconds: u64, what: &str, work: impl Future<Output = T>) -> T {
-    let Ok(done) = tokio::time::timeout(Duration::from_secs(seconds), work).await else {
-        panic!("{what} took more than {seconds} s");
-    };
-    done
-}
 
 /// Starts a node in this process, and waits until all its wards run.
 pub async fn host(node: NodeBuilder) -> LocalNode {

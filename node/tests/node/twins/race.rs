@@ -134,9 +134,7 @@ async fn a_ward_that_finishes_nothing_is_restarted_although_each_attempt_loses()
         insides.gate.open();
         let mut client = OperatorClient::new(channel(&stuck, &healthy, ReplicationPolicy::All(2)).await);
         let calls = async {
-            while client.start_ward(make("gate")).await.is_ok() {
-                tokio::time::sleep(Duration::from_millis(100)).await;
-            }
+            poll_until(ms(100), async || client.start_ward(make("gate")).await.is_err()).await;
         };
         tokio::select! {
             () = calls => panic!("a call has failed"),

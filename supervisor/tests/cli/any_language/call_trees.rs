@@ -77,14 +77,9 @@ impl Client {
     }
 
     /// Makes one call after the other, until the result is dropped.
-    fn keep_buying(&self, method: &'static str) -> JoinSet<()> {
+    fn keep_buying(&self, method: &'static str) -> JoinSet<Infallible> {
         let client = self.clone();
-        JoinSet::from_iter([async move {
-            loop {
-                _ = client.buy(method).await;
-                sleep(Duration::from_millis(50)).await;
-            }
-        }])
+        JoinSet::from_iter([repeat(ms(50), async move || _ = client.buy(method).await)])
     }
 }
 
@@ -135,17 +130,13 @@ async fn only_the_tier_that_hangs_is_restarted_and_a_deadlock_in_a_cycle_ends() 
         node.buy("Front/Put").await.unwrap_err();
         until(|| !lives(stock)).await;
         lab.site.write("stock", "");
-        while node.buy("Front/Get").await.is_err() {
-            sleep(Duration::from_millis(100)).await;
-        }
+        poll_until(ms(100), async || node.buy("Front/Get").await.is_ok()).await;
         assert!(lives(front) && lives(cart));
 
         lab.site.write("cart", "calls-back");
         node.buy("Front/Put").await.unwrap_err();
         lab.site.write("cart", "");
-        while node.buy("Front/Get").await.is_err() {
-            sleep(Duration::from_millis(100)).await;
-        }
+        poll_until(ms(100), async || node.buy("Front/Get").await.is_ok()).await;
     })
     .await;
 }

@@ -251,9 +251,7 @@ async fn a_copy_over_its_max_memory_is_replaced_by_one_with_the_variables_of_now
         let node = lab.node("n", WORKER, &keys).await;
         assert_eq!(node.ask("grow").await.version, "old");
         lab.site.write("env", "VERSION=new");
-        while node.ask("").await.version != "new" {
-            sleep(Duration::from_millis(50)).await;
-        }
+        poll_until(ms(50), async || node.ask("").await.version == "new").await;
         lab.shows("explain work -o json", "and its max_memory is 200 MiB").await;
     })
     .await;

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeSet,
+    convert::Infallible,
     fs,
     os::unix::fs::symlink,
     sync::{Arc, Mutex},
@@ -69,14 +70,15 @@ impl Lab {
 
     /// Waits until the latest deploy is in this stage, at the target with this index.
     async fn reaches(&self, stage: DeployStage, current: Option<u32>) -> v1::Deploy {
-        loop {
+        poll_for(ms(50), async || {
             let deploy = self.site.fleet().await.deploys.pop().unwrap();
             if deploy.stage() == stage && current.is_none_or(|it| it == deploy.current) {
-                return deploy;
+                return Some(deploy);
             }
             assert_ne!(deploy.stage(), DeployStage::End, "{}", deploy.why);
-            sleep(Duration::from_millis(50)).await;
-        }
+            None
+        })
+        .await
     }
 
     async fn ends(&self, line: &str, code: i32, parts: &[&str]) {
@@ -98,20 +100,20 @@ impl Client {
 }
 
 /// Calls to some nodes, until this is dropped.
-struct Load(Arc<Mutex<BTreeSet<String>>>, #[expect(dead_code, reason = "it owns the callers")] JoinSet<()>);
+struct Load(
+    Arc<Mutex<BTreeSet<String>>>,
+    #[expect(dead_code, reason = "it owns the callers")] JoinSet<Infallible>,
+);
 
 impl Load {
     fn on(nodes: &[&Client], method: &'static str) -> Self {
         let (answers, mut callers) = (Arc::<Mutex<BTreeSet<_>>>::default(), JoinSet::new());
         for node in nodes {
             let (node, answers) = (Client::clone(node), answers.clone());
-            callers.spawn(async move {
-                loop {
-                    let answer = node.thumb(method).await;
-                    answers.lock().unwrap().insert(answer);
-                    sleep(Duration::from_millis(10)).await;
-                }
-            });
+            callers.spawn(repeat(ms(10), async move || {
+                let answer = node.thumb(method).await;
+                answers.lock().unwrap().insert(answer);
+            }));
         }
         Self(answers, callers)
     }

@@ -100,9 +100,9 @@ async fn the_ids_of_many_calls_that_fail_at_once_are_all_found() {
             .extend(join_all((0..200).map(async |_| node.call("Once", "missing").await.unwrap_err())).await);
         let mut operator = OperatorClient::new(Client::to(lab.site.uri()).channel);
         for status in &failed {
-            while operator.get_error(GetErrorRequest { id: id_of(status) }).await.is_err() {
-                sleep(Duration::from_millis(20)).await;
-            }
+            let is_recorded =
+                async || operator.get_error(GetErrorRequest { id: id_of(status) }).await.is_ok();
+            poll_until(ms(20), is_recorded).await;
         }
     })
     .await;

@@ -28,9 +28,7 @@ impl Lab {
         let deaths = async || self.events(v1::EventKind::DiedAtWork).await.len();
         let before = deaths().await;
         assert_eq!(reason(&node.call("Once", &format!("echo {word}")).await.unwrap_err()), "OUTCOME_UNKNOWN");
-        while deaths().await == before {
-            sleep(Duration::from_millis(20)).await;
-        }
+        poll_until(ms(20), async || deaths().await != before).await;
         self.ready("n", 1).await;
     }
 

@@ -61,10 +61,7 @@ async fn only_calls_whose_outcome_is_unknown_fail_while_copies_are_killed_and_re
             assert_eq!(node.ask("pid").await.version, version.to_string());
         }
     };
-    within_time(LIMIT, async {
-        tokio::select! { () = load => {}, () = faults => {} }
-    })
-    .await;
+    within_time(LIMIT, during(load, faults)).await;
     let calls = within(calls.join_all()).await;
     let (lines, mut ran_in) = (lab.site.lines("Once"), HashMap::new());
     for (number, pid) in lines.iter().filter_map(|line| line.split_once(' ')) {

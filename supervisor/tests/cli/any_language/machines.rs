@@ -23,9 +23,8 @@ async fn start_first(first: &Folder, keys: &str) -> (Process, Client, String) {
 
 /// Waits until a stranger's call ends with this code.
 async fn until_calls_end(entrance: &Client, code: Code) {
-    while entrance.call("Do", "").await.err().map_or(Code::Ok, |status| status.code()) != code {
-        sleep(Duration::from_millis(50)).await;
-    }
+    let call = async || entrance.call("Do", "").await.err().map_or(Code::Ok, |status| status.code());
+    poll_until(ms(50), async || call().await == code).await;
 }
 
 async fn with_two_folders(test: impl AsyncFnOnce(&Folder, &Folder)) {

@@ -127,9 +127,7 @@ async fn members_are_the_fallback_for_a_directory_that_is_away_or_lacks_their_se
         let (_process, proxy) = lab.proxy(&["--member", &format!("test.Work={address}")]).await;
         assert_eq!(proxy.ask("pid").await.pid, plain);
         let ward = lab.node("n", WORKER, "serve = true").await.ask("pid").await.pid;
-        while proxy.ask("pid").await.pid != ward {
-            sleep(Duration::from_millis(20)).await;
-        }
+        poll_until(ms(20), async || proxy.ask("pid").await.pid == ward).await;
     })
     .await;
 }

@@ -10,16 +10,9 @@ const LONG: Duration = Duration::from_secs(15);
 
 /// Calls each node in turn until `then` is done. Returns what that returns.
 async fn under_load<T>(nodes: &[Client], then: impl Future<Output = T>) -> T {
-    let load = async {
-        for node in nodes.iter().cycle() {
-            let _ = node.call("Once", "pid").await;
-            sleep(Duration::from_millis(5)).await;
-        }
-    };
-    tokio::select! {
-        () = load => panic!("there are no nodes"),
-        done = then => done,
-    }
+    let mut nodes = nodes.iter().cycle();
+    let call = async || _ = nodes.next().expect("there are no nodes").call("Once", "pid").await;
+    during(repeat(ms(5), call), then).await
 }
 
 async fn nodes(lab: &mut Lab, keys: &str) -> Vec<Client> {
@@ -221,10 +214,8 @@ async fn a_slow_node_that_the_proxy_avoids_is_named_and_not_restarted() {
         let load = async || loop {
             proxy.ask("sleep 0.005").await;
         };
-        let (code, status) = tokio::select! {
-            _ = async { tokio::join!(load(), load(), load(), load()) } => unreachable!(),
-            shown = lab.shows("status", "work is slow on c (") => shown,
-        };
+        let callers = async { tokio::join!(load(), load(), load(), load()) };
+        let (code, status) = during(callers, lab.shows("status", "work is slow on c (")).await;
         assert_eq!((code, lab.ready("c", 1).await.incarnation), (0, 1), "{status}");
     })
     .await;

@@ -66,16 +66,15 @@ impl Folder {
 
     /// Waits until `wardkeep requests` lists so many.
     pub(super) async fn requests(&self, flags: &str, count: usize) -> Vec<serde_json::Value> {
-        let begun = tokio::time::Instant::now();
-        loop {
+        eventually(ms(100), async || {
             let (_, text) = self.run(format!("requests -o jsonl -n 1000 {flags}").trim()).await;
             let records = text.lines().filter(|line| line.contains("wardkeep.request/v1"));
-            if records.clone().count() == count {
-                return records.map(|line| line.parse().unwrap()).collect();
+            if records.clone().count() != count {
+                return Err(format!("not {count} with {flags}:\n{text}"));
             }
-            assert!(begun.elapsed() < wardkeep_kit::PATIENCE, "not {count} with {flags}:\n{text}");
-            sleep(Duration::from_millis(100)).await;
-        }
+            Ok(records.map(|line| line.parse().unwrap()).collect())
+        })
+        .await
     }
 
     /// Starts `up`, and waits until a call is answered.
@@ -84,9 +83,9 @@ impl Folder {
         let mut up = Process::start(command.stdout(Stdio::piped()).stderr(Stdio::piped()));
         let client = Client::to(format!("http://{}", up.out.word_after("call ").await));
         up.out.says(" is ready").await;
-        while client.call("Do", "").await.is_err_and(|status| status.code() == Code::Unavailable) {
-            sleep(Duration::from_millis(20)).await;
-        }
+        let is_answered =
+            async || !client.call("Do", "").await.is_err_and(|status| status.code() == Code::Unavailable);
+        poll_until(ms(20), is_answered).await;
         (up, client)
     }
 }
@@ -261,9 +260,7 @@ async fn callers_at_the_entrance_are_strangers_unless_they_show_a_certificate() 
                 .command("serve node --config far.toml --tls-dir far --listen 127.0.0.1:0")
                 .stderr(Stdio::null()),
         );
-        while ask(&stranger).await != Ok("None".to_owned()) {
-            sleep(Duration::from_millis(50)).await;
-        }
+        poll_until(ms(50), async || ask(&stranger).await == Ok("None".to_owned())).await;
         assert_eq!(ask(&with(&other, &stranger)).await.unwrap(), "client/other");
 
         // Others than our own user get more than the few small calls that joining needs.

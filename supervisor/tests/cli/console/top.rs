@@ -1,9 +1,8 @@
 //! `wardkeep top` in tmux.
 
-use std::{process::Command, time::Duration};
+use std::process::Command;
 
-use tokio::time::{Instant, sleep};
-use wardkeep_kit::{PATIENCE, skip};
+use wardkeep_kit::{eventually, ms, skip};
 
 use super::{large_fleet, supervisor, works};
 use crate::binary::WARDKEEP;
@@ -21,15 +20,15 @@ impl Terminal {
     /// Presses keys, and waits until the screen shows all of this.
     async fn press(&self, keys: &[&str], expected: &[&str]) {
         self.tmux(&[&["send-keys"], keys].concat());
-        let deadline = Instant::now() + PATIENCE;
-        loop {
+        eventually(ms(100), async || {
             let screen = self.tmux(&["capture-pane", "-p"]);
-            if expected.iter().all(|text| screen.contains(text)) {
-                return eprintln!("{screen}");
+            if !expected.iter().all(|text| screen.contains(text)) {
+                return Err(format!("{expected:?} is not in\n{screen}"));
             }
-            assert!(Instant::now() < deadline, "{expected:?} is not in\n{screen}");
-            sleep(Duration::from_millis(100)).await;
-        }
+            eprintln!("{screen}");
+            Ok(())
+        })
+        .await;
     }
 }
 

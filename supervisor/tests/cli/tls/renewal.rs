@@ -8,7 +8,7 @@ use std::{
 
 use futures_util::future::join_all;
 use wardkeep_client::{Replicated, ReplicationPolicy};
-use wardkeep_kit::until;
+use wardkeep_kit::{during, ms, repeat, until};
 use wardkeep_proto::v1::EventKind;
 
 use super::support::{Fleet, WHO, call, channel, who};
@@ -28,12 +28,11 @@ async fn no_call_fails_and_no_session_breaks_while_certificates_and_authority_ar
         let replicated =
             Replicated::builder().directory(&fleet.uri(), "test.Who").policy(ReplicationPolicy::Single);
         let (replicated, calls) = (replicated.tls(web.clone()).build().unwrap(), Cell::new(0));
-        let load = join_all((0..4).map(|_| async {
-            loop {
+        let load = join_all((0..4).map(|_| {
+            repeat(ms(wardkeep_kit::scaled(15, 0)), async || {
                 assert_eq!(call::<String>(replicated.clone(), WHO, &[]).await.unwrap(), "client/web");
                 calls.set(calls.get() + 1);
-                tokio::time::sleep(Duration::from_millis(wardkeep_kit::scaled(15, 0))).await;
-            }
+            })
         }));
         let replace = async {
             until(|| SystemTime::now() > first.0.until + Duration::from_secs(2)).await;
@@ -51,10 +50,7 @@ async fn no_call_fails_and_no_session_breaks_while_certificates_and_authority_ar
             let last = web.details();
             until(|| web.details() != last && calls.get() > 1_000).await;
         };
-        tokio::select! {
-            _ = load => {}
-            () = replace => {}
-        }
+        during(load, replace).await;
         assert!(web.authority().key != first.1.key);
         let events = fleet.site.events().await;
         let count = |kind| events.iter().filter(|event| event.kind() == kind).count();

@@ -5,7 +5,7 @@ use std::{fs, process::Stdio, time::Duration};
 use prost::Message as _;
 use tonic::Code;
 use wardkeep_client::{Job, Jobs, Member, Replicated};
-use wardkeep_kit::{LocalNode, Process};
+use wardkeep_kit::{LocalNode, Process, ms, poll_until};
 use wardkeep_node::{Audience, Node, Rate, TenantLimits, Tenants};
 use wardkeep_proto::{
     Error,
@@ -303,9 +303,8 @@ async fn a_proxy_calls_on_behalf_of_clients_and_a_sidecar_as_itself() {
         // The supervisor takes its errors, under the name in its certificate.
         let failed = call::<String>(plaintext, "/wardkeep.v1.Replica/Withdraw", &[]).await.unwrap_err();
         let id = wardkeep_proto::Error::from_status(&failed).id().to_owned();
-        while !fleet.run("sup", &format!("error show {id}")).await.1.contains("client/web") {
-            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
-        }
+        let line = format!("error show {id}");
+        poll_until(ms(100), async || fleet.run("sup", &line).await.1.contains("client/web")).await;
     })
     .await;
 }

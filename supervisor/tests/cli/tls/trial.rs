@@ -1,10 +1,8 @@
 //! A whole node on trial. Its ward tells callers who they are, so equal replies show that a shadowed call has its caller's
 //! rights.
 
-use std::time::Duration;
-
 use tonic::Code;
-use wardkeep_kit::LocalNode;
+use wardkeep_kit::{LocalNode, during, ms, repeat};
 
 use super::support::{Fleet, WHO, call, channel, who};
 use crate::binary::within;
@@ -28,14 +26,11 @@ async fn a_node_on_trial_takes_only_shadowed_calls_until_it_has_passed_and_stays
             call::<String>(channel(&web, node), WHO, &[("wardkeep-shadow", "1")]).await
         };
         let deploy = async || {
-            let load = async {
-                let channel = channel(&web, &old);
-                loop {
-                    assert_eq!(call::<String>(channel.clone(), WHO, &[]).await.unwrap(), "client/web");
-                    tokio::time::sleep(Duration::from_millis(20)).await;
-                }
+            let channel = channel(&web, &old);
+            let ask = async || {
+                assert_eq!(call::<String>(channel.clone(), WHO, &[]).await.unwrap(), "client/web");
             };
-            tokio::select! { ran = fleet.run("sup", DEPLOY) => ran, never = load => never }
+            during(repeat(ms(20), ask), fleet.run("sup", DEPLOY)).await
         };
 
         let new = candidate(&fleet, "client/other", "1", "state").await;

@@ -1,9 +1,9 @@
 //! `allow` through the `WARDKEEP_PROXY` of a program.
 
-use std::{process::Stdio, time::Duration};
+use std::process::Stdio;
 
 use tonic::{Code, transport::Endpoint};
-use wardkeep_kit::{Process, python, until, within};
+use wardkeep_kit::{Process, ms, poll_until, python, until, within};
 
 use super::support::*;
 use crate::binary::{serve, wardkeep};
@@ -31,9 +31,7 @@ async fn a_program_calls_as_its_node_and_has_no_more_rights_on_that_node() {
         let way_out = Endpoint::from_shared(uri.clone()).unwrap().connect_lazy();
         // Until the directory says who offers the service, its calls go to any node.
         let health = ["health", "--address", &uri, "--service", "test.Work"];
-        while !wardkeep().args(health).output().await.unwrap().status.success() {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        poll_until(ms(50), async || wardkeep().args(health).output().await.unwrap().status.success()).await;
         call::<String>(way_out.clone(), "/test.Work/Once", &[]).await.unwrap();
 
         let disguise = [("wardkeep-on-behalf-of", "client/web")];

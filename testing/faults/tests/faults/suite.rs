@@ -5,9 +5,10 @@ use std::{fs, process::Stdio, time::Duration};
 use nix::sys::signal::Signal;
 use tokio::{
     process::{Child, Command},
-    time::{sleep, timeout},
+    time::timeout,
 };
 use wardkeep_faults::process::{self, PARENT};
+use wardkeep_kit::{ms, poll_until};
 
 /// A test that takes longer hangs.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -34,22 +35,14 @@ async fn begun(report: &str) -> (Child, u32) {
         .spawn()
         .unwrap();
     let pid = child.id().unwrap();
-    let all = async {
-        // A supervisor, three nodes and their three programs, at least.
-        while of_suite(pid).len() < 7 {
-            sleep(Duration::from_millis(20)).await;
-        }
-    };
+    // A supervisor, three nodes and their three programs, at least.
+    let all = poll_until(ms(20), async || of_suite(pid).len() >= 7);
     timeout(PATIENCE, all).await.expect("the cluster does not start");
     (child, pid)
 }
 
 async fn nothing_is_left(pid: u32) {
-    let none = async {
-        while !of_suite(pid).is_empty() {
-            sleep(Duration::from_millis(50)).await;
-        }
-    };
+    let none = poll_until(ms(50), async || of_suite(pid).is_empty());
     let ended = timeout(PATIENCE, none).await;
     assert!(ended.is_ok(), "still running: {:?}", of_suite(pid));
 }

@@ -26,17 +26,8 @@ impl Web {
     }
 }
 
-pub(super) async fn with_visitor<T>(mut visit: impl AsyncFnMut(), test: impl Future<Output = T>) -> T {
-    let visits = async {
-        loop {
-            visit().await;
-            sleep(Duration::from_millis(100)).await;
-        }
-    };
-    tokio::select! {
-        ended = test => ended,
-        never = visits => never,
-    }
+pub(super) async fn with_visitor<T>(visit: impl AsyncFnMut(), test: impl Future<Output = T>) -> T {
+    during(repeat(ms(100), visit), test).await
 }
 
 #[tokio::test]
@@ -87,9 +78,7 @@ async fn pages_get_their_scripts_through_a_deploy_of_two_nodes_and_for_a_while_a
         with_visitor(async || _ = web.view().await, deploy).await;
         web.ok(&old_script).await;
         assert_ne!(web.view().await, old_script);
-        while web.ask(&old_script).await.status != 404 {
-            sleep(Duration::from_millis(200)).await;
-        }
+        poll_until(ms(200), async || web.ask(&old_script).await.status == 404).await;
     })
     .await;
 }

@@ -4,17 +4,13 @@ use super::*;
 
 /// Asks without a pause until `work` has ended. No request may fail.
 pub(super) async fn under_load<T>(web: &Web, work: impl Future<Output = T>) -> T {
-    let load = async {
-        for number in 0..u64::MAX {
-            web.ok(&format!("GET /users/{number}?key=secret-key")).await;
-            web.ok("POST /pid").await;
-            sleep(Duration::from_millis(5)).await;
-        }
+    let mut number = 0_u64;
+    let ask = async || {
+        web.ok(&format!("GET /users/{number}?key=secret-key")).await;
+        web.ok("POST /pid").await;
+        number += 1;
     };
-    tokio::select! {
-        done = work => done,
-        () = load => unreachable!(),
-    }
+    during(repeat(ms(5), ask), work).await
 }
 
 #[tokio::test]

@@ -41,18 +41,10 @@ async fn a_broken_and_a_frozen_copy_are_avoided_and_reported_but_kept() {
                 break reply.body.parse().unwrap();
             }
         };
-        let load = async {
-            loop {
-                // On a busy machine, quick requests look slow at all copies. After such a shared trouble, no copy
-                // becomes an outlier for a while.
-                _ = ask("POST /save?0.05").await;
-                sleep(Duration::from_millis(5)).await;
-            }
-        };
-        tokio::select! {
-            () = load => {}
-            _ = folder.shows("ward show app", "; replaced 2 copies") => {}
-        }
+        // On a busy machine, quick requests look slow at all copies. After such a shared trouble, no copy becomes an
+        // outlier for a while.
+        let load = repeat(ms(5), async || _ = ask("POST /save?0.05").await);
+        during(load, folder.shows("ward show app", "; replaced 2 copies")).await;
 
         folder.shows("events", "would have been replaced without --observe: it neither answers").await;
         folder.shows("ward show app", "replaced    0 copies").await;

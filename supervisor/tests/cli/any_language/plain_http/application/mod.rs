@@ -92,19 +92,15 @@ impl Folder {
 
     /// Waits until exactly these releases run under a name, and returns their processes.
     async fn runs(&self, name: &str, releases: &[&str]) -> Vec<Note> {
-        let begun = tokio::time::Instant::now();
-        loop {
+        eventually(ms(50), async || {
             let running =
                 Vec::from_iter(self.notes(name).into_iter().filter(|it| it.starts && lives(it.pid)));
-            if running.iter().map(|it| &it.release).eq(releases) {
-                return running;
+            if !running.iter().map(|it| &it.release).eq(releases) {
+                return Err(format!("{name} does not run {releases:?}: {running:?}"));
             }
-            assert!(
-                begun.elapsed() < wardkeep_kit::PATIENCE,
-                "{name} does not run {releases:?}: {running:?}"
-            );
-            sleep(Duration::from_millis(50)).await;
-        }
+            Ok(running)
+        })
+        .await
     }
 
     /// Kills the oldest process of a name, and waits until it is gone.

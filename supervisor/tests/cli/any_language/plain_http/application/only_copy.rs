@@ -94,9 +94,7 @@ async fn the_watch_undoes_a_release_whose_writes_fail_but_not_while_the_database
         folder.ok("deploy web -y").await;
         folder.site.write("no-database", "");
         with_visitor(write, folder.shows("events", "it stays, because")).await;
-        while web.ok("GET /").await != "3" {
-            sleep(Duration::from_millis(100)).await;
-        }
+        poll_until(ms(100), async || web.ok("GET /").await == "3").await;
     })
     .await;
 }
