@@ -24,6 +24,7 @@ use tokio::{
 use tonic::{Code, Request, Response, Status};
 use uuid::Uuid;
 use wardkeep_client::{HedgingLimits, Member, Replicated, ReplicationPolicy, ResponseExt as _};
+use wardkeep_kit::resident_mib;
 use wardkeep_proto::{
     Error,
     v1::{
@@ -191,12 +192,6 @@ impl Replica for Ring {
     }
 }
 
-/// Resident memory of this process, in MiB.
-fn resident() -> usize {
-    let statm = std::fs::read_to_string("/proc/self/statm").unwrap();
-    statm.split_whitespace().nth(1).unwrap().parse::<usize>().unwrap() * 4 / 1_024
-}
-
 /// Each call has one losing attempt, whose handler has started when the winner answers.
 async fn losers_cost_nothing(in_flight: usize, in_band: bool) {
     wardkeep_kit::alone();
@@ -249,7 +244,7 @@ async fn losers_cost_nothing(in_flight: usize, in_band: bool) {
     };
     within(settled()).await;
     let metrics = Handle::current().metrics();
-    let (memory, tasks) = (resident(), metrics.num_alive_tasks());
+    let (memory, tasks) = (resident_mib(), metrics.num_alive_tasks());
     let later = calls - calls / 4;
     call_often(&channel, later, in_flight).await;
     let calls = early + later;
@@ -258,7 +253,7 @@ async fn losers_cost_nothing(in_flight: usize, in_band: bool) {
     let stats = channel.stats();
     eprintln!(
         "{in_flight} in flight, in band: {in_band}: {memory} MiB, {tasks} tasks at a quarter; {} MiB, {} tasks at the end; {stats:?}",
-        resident(),
+        resident_mib(),
         metrics.num_alive_tasks()
     );
     // Each server has had four connections, the most for a busy one, so neither side has closed one.
@@ -271,7 +266,7 @@ async fn losers_cost_nothing(in_flight: usize, in_band: bool) {
     assert!(if in_band { (1..=calls as u64).contains(&ended) } else { ended == 0 }, "{stats:?}");
     assert!(stats.members.values().all(|member| member.in_flight == 0) && ring.is_empty());
     assert!(metrics.num_alive_tasks() <= tasks + 2, "{} tasks, {tasks} before", metrics.num_alive_tasks());
-    assert!(resident() <= memory + 32, "{} MiB, {memory} before", resident());
+    assert!(resident_mib() <= memory + 32, "{} MiB, {memory} before", resident_mib());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -19,23 +19,12 @@ const PROCESS_TREE: &str = "sleep 1000 & a=$!; sleep 1000 & b=$!; \
     until test -s $D/c; do :; done; \
     echo $$ $a $b $! $(cat $D/c) > $D/pids.new; mv $D/pids.new $D/pids; wait";
 
-fn stat(pid: u32) -> Option<Vec<String>> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    Some(stat.rsplit_once(')')?.1.split_ascii_whitespace().map(str::to_owned).collect())
-}
-
 async fn pids(dir: &Path) -> Vec<u32> {
     let file = dir.join("pids");
     until(|| file.exists()).await;
     let pids = fs::read_to_string(&file).unwrap();
     fs::remove_file(&file).unwrap();
     pids.split_whitespace().map(|pid| pid.parse().unwrap()).collect()
-}
-
-/// The children of a process, and whether each is a zombie.
-fn children(of: u32) -> BTreeSet<(u32, bool)> {
-    let all = fs::read_dir("/proc").unwrap().filter_map(|e| e.unwrap().file_name().to_str()?.parse().ok());
-    all.filter_map(|pid| stat(pid).filter(|f| f[1] == of.to_string()).map(|f| (pid, f[0] == "Z"))).collect()
 }
 
 /// The two children of a node, once neither is a zombie. For a moment after a start, there are two guards.

@@ -6,7 +6,7 @@ use std::fs;
 use nix::sys::signal::Signal;
 use tokio_stream::Empty;
 use tonic::{Code, Request, Response, Status};
-use wardkeep_kit::{LocalNode, Process, until};
+use wardkeep_kit::{LocalNode, Process, is_listed, until};
 use wardkeep_node::{Node, Ward};
 use wardkeep_proto::v1::{
     self, DirectoryView, Fleet, WardState, WatchDirectoryRequest,
@@ -237,7 +237,7 @@ async fn a_supervisor_applies_groups_limits_and_launches_from_its_file() {
         supervisor.signal(Signal::SIGTERM);
         assert_eq!(supervisor.ended().await.code(), Some(0));
         for pid in [pid_of(&two), pid_of(&node_one(&fleet))] {
-            assert!(!std::fs::exists(format!("/proc/{pid}")).unwrap(), "it is not even a zombie");
+            assert!(!is_listed(pid), "it is not even a zombie");
         }
     })
     .await;

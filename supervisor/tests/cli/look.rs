@@ -277,8 +277,7 @@ async fn followed_events_come_one_by_one_until_ctrl_c() {
                 (&json!("wardkeep.event/v1"), &json!(sequence))
             );
         }
-        let pid = nix::unistd::Pid::from_raw(child.id().unwrap().try_into().unwrap());
-        nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGINT).unwrap();
+        wardkeep_kit::signal(child.id().unwrap(), nix::sys::signal::Signal::SIGINT);
         child.wait_with_output().await.unwrap()
     };
     let ran = Ran::from(tokio::time::timeout(PATIENCE, story).await.expect("the command hangs"));

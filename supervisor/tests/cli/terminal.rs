@@ -11,9 +11,9 @@ use std::{
 use nix::{
     fcntl::OFlag,
     pty::{grantpt, posix_openpt, ptsname_r, unlockpt},
-    sys::signal::{Signal, kill},
-    unistd::Pid,
+    sys::signal::Signal,
 };
+use wardkeep_kit::signal;
 
 use crate::cli_support::*;
 
@@ -53,7 +53,7 @@ async fn on_terminal(args: &[&str], env: &[(&str, &str)], keys: &str) -> (i32, S
     drop((command, slave));
     let mut keyboard = File::from(master.try_clone().unwrap());
     keyboard.write_all(keys.as_bytes()).unwrap();
-    let pid = Pid::from_raw(child.id().unwrap().try_into().unwrap());
+    let pid = child.id().unwrap();
     let mut to_interrupt = keys == INTERRUPT;
     let screen = tokio::task::spawn_blocking(move || {
         let (mut screen, mut seen, mut chunk) = (File::from(master), Vec::new(), [0; 4_096]);
@@ -62,7 +62,7 @@ async fn on_terminal(args: &[&str], env: &[(&str, &str)], keys: &str) -> (i32, S
             seen.extend_from_slice(&chunk[..n]);
             if to_interrupt && String::from_utf8_lossy(&seen).contains("[y/N]") {
                 to_interrupt = false;
-                kill(pid, Signal::SIGINT).unwrap();
+                signal(pid, Signal::SIGINT);
             }
         }
         String::from_utf8(seen).unwrap()

@@ -203,11 +203,6 @@ async fn a_hello_with_absurd_durations_and_numbers_does_no_harm() {
     .await;
 }
 
-fn resident_mb() -> usize {
-    let pages = std::fs::read_to_string("/proc/self/statm").unwrap();
-    pages.split(' ').nth(1).unwrap().parse::<usize>().unwrap() * 4 / 1024
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flood_of_changes_delays_nobody_and_does_not_fill_memory() {
     let Some(()) = wardkeep_kit::own_process() else { return };
@@ -215,7 +210,7 @@ async fn a_flood_of_changes_delays_nobody_and_does_not_fill_memory() {
     wardkeep_kit::within_time(4 * PATIENCE, async {
         let good = witness().await;
         let (node, _) = FakeNode::attend(&good.sup, hello("flood", &["w"])).await.unwrap();
-        let before = resident_mb();
+        let before = resident_mib();
         let mut slowest = std::time::Duration::ZERO;
         let text = "x".repeat(10_000);
         for i in 0..100_000_u64 {
@@ -231,7 +226,7 @@ async fn a_flood_of_changes_delays_nobody_and_does_not_fill_memory() {
         node.report().await;
         good.sup.node("flood", |n| n.last_report_at.is_some()).await;
         assert!(slowest.as_secs() < 5, "{slowest:?}");
-        let grown = resident_mb().saturating_sub(before);
+        let grown = resident_mib().saturating_sub(before);
         assert!(grown < 200, "{grown} MB more");
         let w = good.sup.ward("flood", "w", |_| true).await;
         assert!(w.status.len() < 4_096);

@@ -219,17 +219,10 @@ fn limit(args: &NodeArgs) -> Result<(), AnswerError> {
         set("open files", Resource::RLIMIT_NOFILE, most)?;
     }
     if let Some(most) = args.max_memory {
-        set("memory", Resource::RLIMIT_AS, address_space().saturating_add(most))?;
+        let in_use = wardkeep_kit::usage(std::process::id()).virtual_bytes;
+        set("memory", Resource::RLIMIT_AS, in_use.saturating_add(most))?;
     }
     Ok(())
-}
-
-/// Size of this process's address space, in bytes.
-fn address_space() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmSize:"));
-    let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
-    kib.unwrap_or(0) * 1024
 }
 
 /// A background loop that works until it is asked to fail.

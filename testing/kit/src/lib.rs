@@ -8,6 +8,7 @@
 //! * [`FleetView`] is what a supervisor shows to operators.
 //! * [`until`], [`poll_until`] and [`eventually`] wait for a condition. [`within`] fails a test that hangs.
 //! * [`repeat`] is load, and [`during`] keeps it up while the test does something else.
+//! * [`lives`], [`children`] and [`processes_with`] find leftover processes, and [`usage`] measures one.
 //! * [`skip`] is the one way to skip a test. [`own_process`] and [`alone`] keep a test apart from the others.
 //!
 //! No two tests get the same port. What a test does not stop ends when it is dropped. Every function
@@ -24,6 +25,7 @@ mod peers;
 mod ports;
 mod postgres;
 mod process;
+mod process_table;
 mod python;
 mod wait;
 
@@ -35,7 +37,8 @@ pub use local::{LocalNode, Running, find};
 pub use peers::{installed, shell, skip};
 pub use ports::{free_address, single_connection, until_free};
 pub use postgres::Postgres;
-pub use process::{FullStream, Printed, Process, lives, signal};
+pub use process::{FullStream, Printed, Process, signal};
+pub use process_table::{Usage, children, is_listed, lives, processes_with, resident_mib, usage};
 pub use python::python;
 use tracing_subscriber::EnvFilter;
 pub use wait::{

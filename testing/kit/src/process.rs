@@ -1,10 +1,8 @@
 //! Processes that a test starts.
 
 use std::{
-    fs,
     io::Write as _,
     os::{fd::OwnedFd, unix::net::UnixStream},
-    path::Path,
     process::{ExitStatus, Stdio},
     time::Duration,
 };
@@ -18,7 +16,7 @@ use tokio::{
     process::{Child, Command},
 };
 
-use crate::isolation::share_cores;
+use crate::{isolation::share_cores, process_table::thread_states};
 
 /// A process. It is killed when this is dropped.
 pub struct Process {
@@ -142,20 +140,4 @@ pub fn signal(pid: u32, signal: Signal) {
         assert!(waits.next().is_some(), "process {pid} does not stop");
         std::thread::sleep(Duration::from_millis(1));
     }
-}
-
-/// Whether a process runs. A zombie does not. Its first thread can be one while another still has its sockets open.
-pub fn lives(pid: u32) -> bool {
-    thread_states(pid).any(|state| !matches!(state, 'Z' | 'X'))
-}
-
-fn thread_states(pid: u32) -> impl Iterator<Item = char> {
-    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
-    threads.filter_map(|thread| state(&thread.path()))
-}
-
-/// The state of the process or thread with this folder in `/proc`.
-fn state(folder: &Path) -> Option<char> {
-    // The name before the state is in parentheses, and may contain any character.
-    fs::read_to_string(folder.join("stat")).ok()?.rsplit_once(") ")?.1.chars().next()
 }

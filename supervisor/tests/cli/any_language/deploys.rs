@@ -219,9 +219,7 @@ async fn a_rejected_release_gets_no_calls_however_it_comes_back_unless_it_is_for
         let is_lost = |it: &v1::Ward| it.copies.iter().flat_map(|it| &it.releases).any(|it| it.kept_is_lost);
         view.ward("a", "thumbs", is_lost).await;
         lab.ends("ward restart a/thumbs -y", 2, &["put good files there, or add --force"]).await;
-        let is_alive = |it: &v1::Ward| {
-            it.usage.as_ref().is_some_and(|it| fs::exists(format!("/proc/{}", it.pid)).unwrap())
-        };
+        let is_alive = |it: &v1::Ward| it.usage.as_ref().is_some_and(|it| is_listed(it.pid));
         signal(view.ward("a", "thumbs", is_alive).await.usage.unwrap().pid, Signal::SIGKILL);
         view.ward("a", "thumbs", |it| rejected_copies(it) == 1).await;
         for _ in 0..10 {

@@ -23,7 +23,7 @@ async fn kill_one(lab: &Lab, node: &Client) -> (u32, std::ops::Range<Instant>) {
     let (pid, sent) = (node.ask("pid").await.pid, Instant::now());
     signal(pid, Signal::SIGKILL);
     // Its sockets are open until its last thread has ended. Only then can it be reaped.
-    wardkeep_kit::until(|| !std::path::Path::new(&format!("/proc/{pid}")).exists()).await;
+    until(|| !is_listed(pid)).await;
     (pid, sent..Instant::now())
 }
 

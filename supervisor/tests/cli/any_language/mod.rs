@@ -28,7 +28,9 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 use tonic_prost::ProstCodec;
-use wardkeep_kit::{Process, during, eventually, lives, ms, poll_for, poll_until, repeat, signal, until};
+use wardkeep_kit::{
+    Process, during, eventually, is_listed, lives, ms, poll_for, poll_until, repeat, signal, until,
+};
 use wardkeep_proto::{Error, v1};
 
 use crate::binary;

@@ -7,6 +7,7 @@ use std::{path::Path as FilePath, time::Duration};
 
 use nix::sys::signal::Signal;
 use tokio::time::{Instant, sleep};
+use wardkeep_kit::{Usage, usage};
 
 use crate::{
     Context as _, Outcome,
@@ -15,7 +16,7 @@ use crate::{
     cluster::{Cluster, Options, PATIENCE},
     load::{Load, Pace, Tally},
     pb::{Kind, Trouble},
-    process::{Usage, signal, usage},
+    process::signal,
     proxy::Faults,
 };
 

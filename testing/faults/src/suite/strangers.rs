@@ -11,6 +11,7 @@ use tokio::{
     task::spawn_blocking,
     time::{sleep, timeout},
 };
+use wardkeep_kit::{Usage, usage};
 use wardkeep_proto::v1::{GetFleetRequest, operator_client::OperatorClient};
 
 use super::{Fault, Finding, Needs, Scene, TEMPLATE};
@@ -19,7 +20,7 @@ use crate::{
     answer::Path,
     attack::{self, Flood},
     cluster::Options,
-    process::{Usage, signal, usage},
+    process::signal,
 };
 
 const VICTIM: Path = Path::Table;

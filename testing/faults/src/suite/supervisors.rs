@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use tokio::time::{Instant, sleep, timeout};
-use wardkeep_kit::{ms, retry_for};
+use wardkeep_kit::{ms, retry_for, usage};
 use wardkeep_proto::v1::{self, EventKind};
 
 use super::{Fault, Finding, Needs, Scene, TEMPLATE};
@@ -190,7 +190,7 @@ async fn terminate(scene: &mut Scene) -> Outcome<Finding> {
     scene.cluster.signal_supervisor(Signal::SIGTERM)?;
     let detected = wait_until_unreachable(scene).await;
     let ended = scene.cluster.supervisor_ended().await?;
-    let left = Path::ALL.into_iter().filter(|path| process::usage(scene.before_fault(*path).0).threads > 0);
+    let left = Path::ALL.into_iter().filter(|path| usage(scene.before_fault(*path).0).threads > 0);
     let left: Vec<_> = left.collect();
     let mut found = Finding { detected, nodes: Path::ALL.to_vec(), ..Finding::default() };
     found.require(ended.success(), || format!("expected exit status 0, got {ended}"));

@@ -1,6 +1,6 @@
 //! However the suite ends, it leaves nothing running.
 
-use std::{fs, process::Stdio, time::Duration};
+use std::{process::Stdio, time::Duration};
 
 use nix::sys::signal::Signal;
 use tokio::{
@@ -8,7 +8,7 @@ use tokio::{
     time::timeout,
 };
 use wardkeep_faults::process::{self, PARENT};
-use wardkeep_kit::{ms, poll_until};
+use wardkeep_kit::{ms, poll_until, processes_with};
 
 /// A test that takes longer hangs.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -16,13 +16,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// PIDs of the processes in this suite's cluster: the supervisor, the nodes, their programs, and the guards
 /// of those programs.
 fn of_suite(pid: u32) -> Vec<u32> {
-    let wanted = format!("{PARENT}={pid}").into_bytes();
-    let pids = fs::read_dir("/proc").unwrap().flatten().filter_map(|e| e.file_name().to_str()?.parse().ok());
-    let carries = |pid: &u32| {
-        let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
-        environment.split(|byte| *byte == 0).any(|variable| variable == wanted)
-    };
-    pids.filter(carries).collect()
+    processes_with(PARENT, &pid.to_string())
 }
 
 /// Starts the suite and waits until its cluster runs.

@@ -2,11 +2,6 @@
 
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 
-use nix::{
-    sys::signal::{Signal, kill},
-    unistd::Pid,
-};
-
 use super::{healing::under_load, *};
 
 impl Folder {
@@ -357,7 +352,7 @@ async fn a_deploy_waits_for_its_migration_also_if_it_had_to_replace_a_copy_first
 
         fs::remove_file(path("current")).unwrap();
         symlink("r2", path("current")).unwrap();
-        kill(Pid::from_raw(seen.first().unwrap().parse().unwrap()), Signal::SIGKILL).unwrap();
+        signal(seen.first().unwrap().parse().unwrap(), Signal::SIGKILL);
         while seen.len() < 3 {
             seen.insert(web.ok("GET /pid").await);
         }
