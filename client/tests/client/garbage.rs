@@ -139,19 +139,7 @@ async fn ask(trial: &Trial, way: Way, case: usize) -> (usize, Result<(), Status>
         let told = within(client.unary(request, path, codec)).await;
         return (usize::from(told.is_ok()), told.map(|_| ()));
     }
-    let mut stream = match within(client.server_streaming(request, path, codec)).await {
-        Ok(stream) => stream.into_inner(),
-        Err(status) => return (0, Err(status)),
-    };
-    let mut messages = 0;
-    loop {
-        match within(stream.message()).await {
-            Ok(Some(_)) => messages += 1,
-            Ok(None) => return (messages, Ok(())),
-            Err(status) => return (messages, Err(status)),
-        }
-        trial.raw.seen.add_permits(1);
-    }
+    read_stream(client.server_streaming(request, path, codec), || trial.raw.seen.add_permits(1)).await
 }
 
 // ----------------------------------------------------------------------------- invalid and valid trailers

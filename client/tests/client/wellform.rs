@@ -51,18 +51,7 @@ fn message() -> Step {
 
 /// Calls Watch and reads the stream to its end. Returns the number of messages, and how the stream ended.
 async fn watch(client: &mut Health) -> (usize, Result<(), Status>) {
-    let mut stream = match within(client.watch(HealthCheckRequest::default())).await {
-        Ok(stream) => stream.into_inner(),
-        Err(status) => return (0, Err(status)),
-    };
-    let mut messages = 0;
-    loop {
-        match within(stream.message()).await {
-            Ok(Some(_)) => messages += 1,
-            Ok(None) => return (messages, Ok(())),
-            Err(status) => return (messages, Err(status)),
-        }
-    }
+    read_stream(client.watch(HealthCheckRequest::default()), || {}).await
 }
 
 fn well_formed(status: &Status, what: &str) -> Error {

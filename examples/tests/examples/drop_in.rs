@@ -24,6 +24,7 @@ use wardkeep_examples::{
     search_node,
     trouble::Trouble,
 };
+use wardkeep_kit::connect;
 use wardkeep_node::{Node, Ward};
 use wardkeep_proto::Error;
 
@@ -76,7 +77,7 @@ async fn pair(ward: impl Fn() -> Ward) -> [LocalNode; 2] {
 
 /// The application twice: with a tonic channel to the first node, and with replicated calls to both.
 async fn both(nodes: &[LocalNode; 2]) -> (Application<Channel>, Application<Replicated>) {
-    let channel = Channel::from_shared(nodes[0].uri()).unwrap().connect().await.unwrap();
+    let channel = connect(&nodes[0].uri()).await;
     let members = nodes.iter().zip(["a", "b"]).map(|(node, name)| Member::new(name, node.uri()));
     let replicated =
         Replicated::builder().start_in_order().members(members).descriptors(pb::FILE_DESCRIPTOR_SET);

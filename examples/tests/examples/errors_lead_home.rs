@@ -14,6 +14,8 @@ use wardkeep_kit::{FleetView, LocalNode, Running, within};
 use wardkeep_node::{Node, ServiceWard, Ward};
 use wardkeep_proto::{Error, v1};
 
+use crate::support::supervise;
+
 /// A supervisor with nodes.
 struct Cluster {
     view: FleetView,
@@ -23,9 +25,7 @@ struct Cluster {
 
 impl Cluster {
     async fn start() -> Self {
-        let supervisor = Supervisor::builder().bind("127.0.0.1:0").await.unwrap();
-        let uri = format!("http://{}", supervisor.local_addr());
-        let supervisor = Running::new(|stop| supervisor.run_until(stop.cancelled_owned()));
+        let (supervisor, uri) = supervise(Supervisor::builder()).await;
         Self { view: FleetView::of(&uri).await, supervisor, nodes: Vec::new() }
     }
 

@@ -23,11 +23,11 @@ use tonic::{
     transport::{Channel, Server, server::TcpIncoming},
 };
 use wardkeep::supervisor::Supervisor;
-use wardkeep_kit::within;
+use wardkeep_kit::{connect, within};
 use wardkeep_proto::v1::{self, operator_client::OperatorClient};
 
 use self::pb::orders_client::OrdersClient;
-use crate::support::{FleetView, Process, Running};
+use crate::support::{FleetView, Process, Running, supervise};
 
 mod pb {
     tonic::include_proto!("orders");
@@ -62,17 +62,17 @@ struct World {
 
 impl World {
     async fn start() -> Self {
-        let supervisor = Supervisor::builder().bind("127.0.0.1:0").await.unwrap();
+        let (running, supervisor) = supervise(Supervisor::builder()).await;
         let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap();
         let spans = Collector::default();
         let collector = Server::builder().add_service(TraceServiceServer::new(spans.clone()));
         Self {
-            supervisor: format!("http://{}", supervisor.local_addr()),
+            supervisor,
             otlp: format!("http://{}", incoming.local_addr().unwrap()),
             spans,
             folder: tempfile::tempdir().unwrap(),
             _running: [
-                Running::new(|stop| supervisor.run_until(stop.cancelled_owned())),
+                running,
                 Running::new(|stop| async {
                     collector.serve_with_incoming_shutdown(incoming, stop.cancelled_owned()).await.unwrap();
                     Ok(())
@@ -98,7 +98,7 @@ impl World {
         if !is_plain {
             FleetView::of(&self.supervisor).await.runs(&node_name(), "orders", 1).await;
         }
-        let client = OrdersClient::new(Channel::from_shared(uri).unwrap().connect().await.unwrap());
+        let client = OrdersClient::new(connect(&uri).await);
         Shop { process, pages, client }
     }
 
@@ -122,7 +122,7 @@ impl World {
     }
 
     async fn channel(&self) -> Channel {
-        Channel::from_shared(self.supervisor.clone()).unwrap().connect().await.unwrap()
+        connect(&self.supervisor).await
     }
 }
 

@@ -2,17 +2,18 @@
 
 use std::time::Duration;
 
-use tonic::{Code, Status, transport::Endpoint};
+use tonic::{Code, Status};
 use wardkeep_client::{Replicated, ReplicationPolicy};
 use wardkeep_examples::pb::{
     self, TroubleReply, TroubleRequest, trouble_client::TroubleClient, trouble_request::Kind,
 };
+use wardkeep_kit::connect;
 use wardkeep_proto::{
     Error,
     v1::{ConfigRequest, EventKind, Fleet, WardRequest, operator_client::OperatorClient},
 };
 
-use crate::support::{FleetView, Running, launching, pids, within_time};
+use crate::support::{FleetView, launching, pids, supervise, within_time};
 
 const NODES: usize = 5;
 
@@ -35,9 +36,7 @@ async fn rules_have_arrived(view: &FleetView) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_that_kills_nodes_is_refused_everywhere_until_an_operator_allows_it() {
     within_time(Duration::from_secs(120), async {
-        let supervisor = launching(NODES).bind("127.0.0.1:0").await.unwrap();
-        let uri = format!("http://{}", supervisor.local_addr());
-        let supervisor = Running::new(|stop| supervisor.run_until(stop.cancelled_owned()));
+        let (supervisor, uri) = supervise(launching(NODES)).await;
         let view = FleetView::of(&uri).await;
         let before = view.until(pids(NODES)).await;
         let client = Replicated::builder()
@@ -74,7 +73,7 @@ async fn a_request_that_kills_nodes_is_refused_everywhere_until_an_operator_allo
         assert!(event.text.contains("died while they worked on it"), "{}", event.text);
         assert_eq!(event.error.as_ref().unwrap().id, blocked.error_id);
 
-        let channel = Endpoint::from_shared(uri.clone()).unwrap().connect().await.unwrap();
+        let channel = connect(&uri).await;
         let mut operator = OperatorClient::new(channel);
         let (node, ward) = ("trouble-0".to_owned(), "trouble".to_owned());
         operator.unblock_ward(WardRequest { node, ward, ..Default::default() }).await.unwrap();

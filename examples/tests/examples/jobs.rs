@@ -5,21 +5,20 @@ use std::time::{Duration, SystemTime};
 use nix::sys::signal::Signal;
 use prost::Message as _;
 use tempfile::TempDir;
-use tonic::{
-    Code, Status,
-    transport::{Channel, Endpoint},
-};
+use tonic::{Code, Status, transport::Channel};
 use wardkeep::supervisor::Supervisor;
 use wardkeep_client::{Job as Call, Jobs};
 use wardkeep_examples::pb::{TroubleReply, TroubleRequest, trouble_request::Kind};
-use wardkeep_kit::{ms, poll_until};
+use wardkeep_kit::{connect, connect_lazy, ms, poll_until};
 use wardkeep_proto::v1::{
     AddJobsRequest, Fleet, GetJobRequest, Job, JobRecord, JobRequest, JobState, ListJobsRequest, NewJob,
     NodeRequest, jobs_client::JobsClient, operator_client::OperatorClient,
 };
 
 use crate::support;
-use crate::support::{FleetView, Running, Trouble, launching, pids, signal, within_time};
+use crate::support::{
+    FleetView, Running, Trouble, launching, pids, signal, supervise, supervise_at, within_time,
+};
 
 const NODES: usize = 3;
 
@@ -27,10 +26,8 @@ type Client = JobsClient<Channel>;
 
 /// Starts a supervisor with three nodes, and its files in this directory.
 async fn start(dir: &TempDir) -> (Running, FleetView, Client) {
-    let supervisor = launching(NODES).data_dir(dir.path()).bind("127.0.0.1:0").await.unwrap();
-    let uri = format!("http://{}", supervisor.local_addr());
-    let running = Running::new(|stop| supervisor.run_until(stop.cancelled_owned()));
-    let client = JobsClient::new(Endpoint::from_shared(uri.clone()).unwrap().connect().await.unwrap());
+    let (running, uri) = supervise(launching(NODES).data_dir(dir.path())).await;
+    let client = JobsClient::new(connect(&uri).await);
     (running, FleetView::of(&uri).await, client)
 }
 
@@ -174,9 +171,8 @@ async fn a_job_that_must_not_be_repeated_goes_on_while_the_supervisor_restarts()
         let uri = format!("http://{address}");
         let start = async || {
             wardkeep_kit::until_free(&address).await;
-            let supervisor = Supervisor::builder().data_dir(dir.path()).bind(&address).await.unwrap();
-            let running = Running::new(|stop| supervisor.run_until(stop.cancelled_owned()));
-            (running, JobsClient::new(Endpoint::from_shared(uri.clone()).unwrap().connect_lazy()))
+            let (running, _) = supervise_at(Supervisor::builder().data_dir(dir.path()), &address).await;
+            (running, JobsClient::new(connect_lazy(&uri)))
         };
         let (supervisor, mut client) = start().await;
         let _node = Trouble::start(&["--supervisor", &uri], "warn").await;
@@ -199,13 +195,11 @@ async fn a_job_that_must_not_be_repeated_goes_on_while_the_supervisor_restarts()
 /// Starts a supervisor that launches nothing, two nodes, and a job that takes this long. Waits until it runs.
 async fn one_job_on_two_nodes(dir: &TempDir, millis: u32) -> (Running, [Trouble; 2], Client, Job, FleetView) {
     let address = wardkeep_kit::free_address();
-    let supervisor = Supervisor::builder().data_dir(dir.path()).bind(&address).await.unwrap();
-    let uri = format!("http://{}", supervisor.local_addr());
-    let running = Running::new(|stop| supervisor.run_until(stop.cancelled_owned()));
+    let (running, uri) = supervise_at(Supervisor::builder().data_dir(dir.path()), &address).await;
     let node = async |name| Trouble::start(&["--supervisor", &uri, "--name", name], "warn").await;
     let (nodes, view) = ([node("a").await, node("b").await], FleetView::of(&uri).await);
     view.until(pids(2)).await;
-    let mut client = JobsClient::new(Endpoint::from_shared(uri.clone()).unwrap().connect_lazy());
+    let mut client = JobsClient::new(connect_lazy(&uri));
     let id = add(&mut client, vec![job(Kind::Slow, millis)]).await.unwrap().remove(0).id;
     view.until(|fleet| fleet.wards.iter().any(|ward| ward.work_in_progress > 0).then_some(())).await;
     let job = client.get_job(GetJobRequest { id, wait: false }).await.unwrap().into_inner().job.unwrap();
@@ -236,8 +230,7 @@ async fn a_node_that_drains_is_asked_for_the_reply_of_its_job() {
     within_time(Duration::from_secs(60), async {
         let dir = tempfile::tempdir().unwrap();
         let (supervisor, _nodes, mut client, job, view) = one_job_on_two_nodes(&dir, 3_000).await;
-        let mut operator =
-            OperatorClient::new(Endpoint::from_shared(view.uri.clone()).unwrap().connect_lazy());
+        let mut operator = OperatorClient::new(connect_lazy(&view.uri));
         let drain = operator.drain_node(NodeRequest { node: job.node.clone(), ..Default::default() });
         // The answer may wait for the job.
         tokio::select! {
@@ -247,8 +240,7 @@ async fn a_node_that_drains_is_asked_for_the_reply_of_its_job() {
         supervisor.stop().await;
         let address = view.uri.trim_start_matches("http://");
         wardkeep_kit::until_free(address).await;
-        let supervisor = Supervisor::builder().data_dir(dir.path()).bind(address).await.unwrap();
-        let supervisor = Running::new(|stop| supervisor.run_until(stop.cancelled_owned()));
+        let (supervisor, _) = supervise_at(Supervisor::builder().data_dir(dir.path()), address).await;
         let request = GetJobRequest { id: job.id.clone(), wait: false };
         // The old connection has to fail first.
         while client.get_job(request.clone()).await.is_err() {}

@@ -47,6 +47,7 @@ use wardkeep_examples::pb::{
     TroubleReply, TroubleRequest,
     trouble_server::{Trouble as Service, TroubleServer},
 };
+use wardkeep_kit::connect;
 use wardkeep_node::{Audience, Node, Ward};
 use wardkeep_proto::{Error, Kind, ResultExt as _, error::ERROR_ID_KEY, machine_name, v1};
 
@@ -346,7 +347,7 @@ async fn ask_everything(audience: Audience) -> (Vec<(String, Reply)>, [Vec<u8>; 
     let node = host(Node::builder(NODE).audience(audience).ward(ward)).await;
     let (tap, uri) = Tap::start(node.handle.local_addr().to_string()).await;
 
-    let mut channel = Channel::from_shared(uri).unwrap().connect().await.unwrap();
+    let mut channel = connect(&uri).await;
     let mut told = Vec::new();
     let places = (0..).zip(PLACES);
     for (bytes, place) in

@@ -14,6 +14,7 @@ use wardkeep_examples::{
     },
     trouble::Trouble,
 };
+use wardkeep_kit::connect;
 use wardkeep_node::{Node, Ward};
 use wardkeep_proto::Error;
 
@@ -74,7 +75,7 @@ async fn huge_errors_do_not_disturb_two_hundred_other_calls_on_the_connection() 
         let node = host(Node::builder("n").ward(ward)).await;
 
         // A tonic channel is one connection. It has tonic's default settings, like that of any other client.
-        let channel = Channel::from_shared(node.uri()).unwrap().connect().await.unwrap();
+        let channel = connect(&node.uri()).await;
         let mut client = TroubleClient::new(channel);
         let mut siblings = JoinSet::new();
         for _ in 0..SIBLINGS {

@@ -10,7 +10,7 @@ use wardkeep_client::{Member, Replicated, ReplicationPolicy};
 use wardkeep_examples::pb::{TroubleRequest, trouble_client::TroubleClient, trouble_request::Kind};
 use wardkeep_proto::{Error, error::ERROR_ID_KEY, v1};
 
-use crate::support::{FleetView, Running, Trouble, within_time};
+use crate::support::{FleetView, Running, Trouble, supervise, within_time};
 
 /// A supervisor with three nodes: `a` forwards calls to `b`, and `b` to `c`.
 struct Chain {
@@ -23,9 +23,7 @@ struct Chain {
 
 impl Chain {
     async fn start() -> Self {
-        let supervisor = Supervisor::builder().bind("127.0.0.1:0").await.unwrap();
-        let uri = format!("http://{}", supervisor.local_addr());
-        let supervisor = Running::new(|stop| supervisor.run_until(stop.cancelled_owned()));
+        let (supervisor, uri) = supervise(Supervisor::builder()).await;
         let attending = ["--supervisor", &uri];
         let start = async |name, next: &[&str]| {
             Trouble::start(&[&["--name", name], &attending[..], next].concat(), "info").await

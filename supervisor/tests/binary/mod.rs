@@ -4,7 +4,7 @@
 use std::{fs, process::Stdio, time::Duration};
 
 use tokio::process::Command;
-use wardkeep_kit::{FleetView, Process, free_address, within_time};
+use wardkeep_kit::{FleetView, Process, Ran, free_address, until, within_time};
 use wardkeep_proto::v1::{Event, Fleet};
 
 pub const WARDKEEP: &str = env!("CARGO_BIN_EXE_wardkeep");
@@ -37,9 +37,7 @@ pub fn serve(args: &[&str]) -> Command {
 
 /// Runs a command against this supervisor. Returns exit code, stdout and stderr.
 pub async fn run(uri: &str, args: &[&str]) -> (i32, String, String) {
-    let output = wardkeep().args(args).args(["--supervisor", uri]).output().await.unwrap();
-    let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
-    (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
+    Ran::of(wardkeep().args(args).args(["--supervisor", uri])).await.parts()
 }
 
 /// The address of a supervisor, and a folder with the files of the supervisor and of one node.
@@ -65,16 +63,25 @@ impl Site {
         fs::write(self.path(name), text).unwrap();
     }
 
-    /// Writes the supervisor's file: the settings that all tests share, followed by `more`.
+    /// Writes the supervisor's file: its address, its folder and a quick pulse, followed by `more`.
     pub fn write_supervisor(&self, more: &str) {
-        let data = self.path("data");
-        let own = format!("listen = {:?}\ndata_dir = {data:?}\npulse_interval = \"50ms\"\n", self.address);
+        self.write_default_supervisor(&format!("pulse_interval = \"50ms\"\n{more}"));
+    }
+
+    /// Like [`Site::write_supervisor`], with the default pulse.
+    pub fn write_default_supervisor(&self, more: &str) {
+        let own = format!("listen = {:?}\ndata_dir = {:?}\n", self.address, self.path("data"));
         self.write("supervisor.toml", &(own + more));
     }
 
     /// The lines of a file. None if the file does not exist.
     pub fn lines(&self, file: &str) -> Vec<String> {
         fs::read_to_string(self.path(file)).unwrap_or_default().lines().map(str::to_owned).collect()
+    }
+
+    /// Waits until a line of a file contains this text.
+    pub async fn until_line(&self, file: &str, text: &str) {
+        until(|| self.lines(file).iter().any(|line| line.contains(text))).await;
     }
 
     /// Starts the supervisor with these environment variables.
@@ -98,6 +105,12 @@ impl Site {
     /// Runs a command against the supervisor. Returns exit code, stdout and stderr.
     pub async fn run(&self, args: &[&str]) -> (i32, String, String) {
         run(&self.uri(), args).await
+    }
+
+    /// Runs a command whose words are separated by single spaces. Returns the exit code, and stdout followed by stderr.
+    pub async fn run_line(&self, line: &str) -> (i32, String) {
+        let (code, out, err) = self.run(&Vec::from_iter(line.split(' '))).await;
+        (code, out + &err)
     }
 
     /// What the supervisor shows. Waits until it listens.

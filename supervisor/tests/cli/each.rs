@@ -9,7 +9,7 @@ use tokio::{
     sync::watch,
     task::JoinSet,
 };
-use wardkeep_kit::Process;
+use wardkeep_kit::{Process, connect};
 use wardkeep_proto::v1::{AddJobsRequest, JobRequest, NewJob, jobs_client::JobsClient};
 
 use crate::binary::{Site, wardkeep, within};
@@ -39,8 +39,7 @@ async fn ctrl_c_waits_for_answers_and_keeps_the_requests_that_were_not_sent() {
         let site = Site::empty();
         site.write_supervisor("");
         let _supervisor = site.supervisor(&[]).await;
-        let endpoint = tonic::transport::Endpoint::from_shared(site.uri()).unwrap();
-        let mut jobs = JobsClient::new(endpoint.connect().await.unwrap());
+        let mut jobs = JobsClient::new(connect(&site.uri()).await);
         // No node carries it out, so whoever waits for it waits until it is cancelled.
         let method = "nobody.offers/This".to_owned();
         let added =

@@ -38,14 +38,8 @@ async fn with_site(settings: &str, test: impl AsyncFnOnce(&Site, Process)) {
     .await;
 }
 
-/// Returns the exit code, and stdout followed by stderr.
-async fn run(site: &Site, line: &str) -> (i32, String) {
-    let (code, out, err) = site.run(&line.split(' ').collect::<Vec<_>>()).await;
-    (code, out + &err)
-}
-
 async fn ok(site: &Site, line: &str) -> String {
-    let (code, text) = run(site, line).await;
+    let (code, text) = site.run_line(line).await;
     assert_eq!(code, 0, "{line}: {text}");
     text
 }
@@ -76,7 +70,7 @@ async fn a_chosen_id_adds_one_job_and_settings_come_from_the_file_and_the_comman
                 (&again, &1.into(), &2.into())
             );
             let (code, said) =
-                run(site, &format!(r#"job add {METHOD} {{"service":"x"}} --id invoice-17"#)).await;
+                site.run_line(&format!(r#"job add {METHOD} {{"service":"x"}} --id invoice-17"#)).await;
             assert!(code == 2 && said.contains("has another method or request"), "{said}");
             assert_eq!(count(site, "done").await, 1);
 
@@ -107,11 +101,11 @@ async fn however_each_ends_the_same_command_goes_on_without_doubles_and_filters_
         let lines = |bad| format!("{}{bad}\n{}", "{}\n".repeat(700), "{}\n".repeat(4_299));
         site.write("in", &lines("nonsense"));
         let add = format!("job add {METHOD} --each {} --in 1h --queue q", site.path("in"));
-        let (code, said) = run(site, &add).await;
+        let (code, said) = site.run_line(&add).await;
         let account = "500 jobs stored, up to line 500; to go on without duplicates, repeat the command\n";
         assert!(code == 2 && said.contains("line 701 of") && said.ends_with(account), "{said}");
         site.write("in", &format!("{{ }}\n{}", lines("{}")));
-        let (code, said) = run(site, &add).await;
+        let (code, said) = site.run_line(&add).await;
         assert!(code == 2 && said.contains("their lines have changed since"), "{said}");
         site.write("in", &lines("{}"));
         for signal in [Signal::SIGINT, Signal::SIGKILL] {
@@ -135,13 +129,13 @@ async fn however_each_ends_the_same_command_goes_on_without_doubles_and_filters_
         assert!(ok(site, "job ls -o jsonl").await.contains("wardkeep.note/v1"));
         assert_eq!(json(site, "job ls").await["more"], 4_900);
         assert!(
-            run(site, "job cancel --queue q")
+            site.run_line("job cancel --queue q")
                 .await
                 .1
                 .contains("will not cancel 5000 waiting jobs; that needs")
         );
-        assert_eq!(run(site, "job purge --state waiting -y").await.0, 2);
-        assert_eq!(run(site, "job cancel --queue typo -y").await.0, 4);
+        assert_eq!(site.run_line("job purge --state waiting -y").await.0, 2);
+        assert_eq!(site.run_line("job cancel --queue typo -y").await.0, 4);
         assert_eq!(ok(site, "job cancel --queue q -y").await, "cancelled 5000 jobs\n");
         assert_eq!(ok(site, "job purge --state cancelled -y").await, "purged 5000 jobs\n");
         let events = || async {
@@ -261,7 +255,7 @@ async fn a_restore_holds_jobs_that_must_not_be_repeated_and_a_move_does_not() {
         let _supervisor = site.supervisor(&[]).await;
         ok(site, "job resume q").await;
         while count(site, "done").await < 1 {}
-        let (code, said) = run(site, "status").await;
+        let (code, said) = site.run_line("status").await;
         assert!(code == 1 && said.contains("2 held jobs in queue q"), "{said}");
         assert!(ok(site, "job retry --queue q -y").await.starts_with("retried 0 jobs\nskipped 2 jobs"));
         assert_eq!(ok(site, "job retry --state held --include-unknown -y").await, "retried 2 jobs\n");

@@ -1,10 +1,10 @@
 //! Programs as docker-compose and systemd run them: variables from files, probes, users, a memory limit, output on disk.
 
-use std::{fs, os::unix::fs::PermissionsExt as _, process::Stdio, time::Duration};
+use std::{fs, os::unix::fs::PermissionsExt as _, process::Stdio};
 
 use nix::sys::signal::Signal;
 use tokio::time::sleep;
-use wardkeep_kit::{Postgres, Process, free_address, installed, signal, until};
+use wardkeep_kit::{CommandLine, Postgres, Process, free_address, installed, signal, until};
 
 use crate::binary::{self, Site, within};
 
@@ -12,6 +12,14 @@ use crate::binary::{self, Site, within};
 struct Lab {
     site: Site,
     _supervisor: Process,
+}
+
+impl CommandLine for Lab {
+    /// In the output, each run of white space is one space.
+    async fn run(&self, line: &str) -> (i32, String) {
+        let (code, text) = self.site.run_line(line).await;
+        (code, Vec::from_iter(text.split_whitespace()).join(" "))
+    }
 }
 
 impl Lab {
@@ -31,25 +39,6 @@ impl Lab {
     fn node(&self, name: &str, file: &str) -> Process {
         self.site.write("node.toml", file);
         Process::start(self.serve(name).env("WHO", name).stderr(Stdio::null()))
-    }
-
-    /// The exit code and the output, in which each run of white space is one space.
-    async fn run(&self, line: &str) -> (i32, String) {
-        let (code, out, err) = self.site.run(&Vec::from_iter(line.split(' '))).await;
-        (code, Vec::from_iter((out + &err).split_whitespace()).join(" "))
-    }
-
-    /// Runs a command until it prints this.
-    async fn shows(&self, line: &str, part: &str) -> String {
-        let end = tokio::time::Instant::now() + wardkeep_kit::PATIENCE;
-        loop {
-            let (_, text) = self.run(line).await;
-            if text.contains(part) {
-                return text;
-            }
-            assert!(tokio::time::Instant::now() < end, "{part:?} is not in\n{text}");
-            sleep(Duration::from_millis(100)).await;
-        }
     }
 
     async fn runs(&self, ward: &str, incarnation: u64) {
@@ -244,7 +233,7 @@ async fn output_outlasts_its_node_and_one_command_follows_all_nodes() {
         );
         assert_eq!(lab.run("ward logs app --node other -o name").await, (0, "third other".into()));
         other.killed().await;
-        let text = lab.shows("ward logs app -o name", "no output from other").await;
+        let (_, text) = lab.shows("ward logs app -o name", "no output from other").await;
         assert!(text.starts_with("second n"), "{text}");
     })
     .await;

@@ -115,7 +115,7 @@ async fn a_silent_session_is_refused_after_a_timeout() {
     within(async {
         let good = witness().await;
         let stream = tokio_stream::pending::<v1::NodeMessage>();
-        let silent = StewardshipClient::new(channel(&good.sup.uri).await).attend(stream).await;
+        let silent = StewardshipClient::new(connect(&good.sup.uri).await).attend(stream).await;
         assert_protocol(&silent.err().unwrap(), "no Hello within 5s");
         good.noticed_nothing().await;
     })
@@ -243,7 +243,7 @@ async fn a_node_that_does_not_read_its_commands_loses_its_session() {
         let patient = wardkeep_steward::Config { silence_floor, silence_ceiling, ..Default::default() };
         let good = witness_of(quick().steward(patient)).await;
         let (stuck, _) = FakeNode::attend(&good.sup, hello("stuck", &[])).await.unwrap();
-        let mut operator = OperatorClient::new(channel(&good.sup.uri).await);
+        let mut operator = OperatorClient::new(connect(&good.sup.uri).await);
         let drain = v1::NodeRequest { detach: true, reason: "x".repeat(2_000), ..of_node("stuck") };
         let refused = loop {
             if let Err(status) = operator.drain_node(drain.clone()).await {
@@ -267,7 +267,7 @@ async fn above_the_session_limit_new_nodes_are_refused_and_existing_ones_are_ser
     const PLACES: usize = 100;
     within(async {
         let good = witness_of(quick().sessions(PLACES)).await;
-        let way = channel(&good.sup.uri).await;
+        let way = connect(&good.sup.uri).await;
         let mut sessions = Vec::new();
         let refused = loop {
             let mut client = StewardshipClient::new(way.clone());

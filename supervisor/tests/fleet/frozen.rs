@@ -324,7 +324,7 @@ async fn a_late_reply_of_a_replaced_ward_is_dropped_and_counted() {
         sup.runs("n", "calm", 1).await;
 
         let uri = sup.node("n", |_| true).await.info.unwrap().uri;
-        let mut client = DirectoryClient::new(channel(&uri).await);
+        let mut client = DirectoryClient::new(connect(&uri).await);
         let call = tokio::task::spawn(async move {
             client.watch(v1::WatchDirectoryRequest { service: String::new() }).await
         });

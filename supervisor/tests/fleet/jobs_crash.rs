@@ -14,7 +14,7 @@ use tonic::{
     Request, Response, Status,
     transport::{Channel, Endpoint},
 };
-use wardkeep_kit::{LocalNode, ms, poll_for};
+use wardkeep_kit::{LocalNode, connect, ms, poll_for};
 use wardkeep_node::{Node, Ward};
 use wardkeep_proto::{
     Error,
@@ -67,7 +67,7 @@ fn job(number: usize) -> AddJobsRequest {
 }
 
 async fn connected(site: &Site) -> JobsClient<Channel> {
-    JobsClient::new(Endpoint::from_shared(site.uri()).unwrap().connect().await.unwrap())
+    JobsClient::new(connect(&site.uri()).await)
 }
 
 /// A node that carries out jobs.

@@ -203,7 +203,7 @@ async fn a_returning_node_replaces_its_old_session_if_that_does_not_answer() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_died_before_it_connected_does_not_keep_its_name() {
     with(quick(), async |sup| {
-        let mut client = StewardshipClient::new(channel(&sup.uri).await);
+        let mut client = StewardshipClient::new(connect(&sup.uri).await);
         // Two boots of a node. The first one dies right after it has claimed the name.
         for _ in 0..2 {
             let node = hello("n", &[]).node;

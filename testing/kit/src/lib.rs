@@ -4,6 +4,7 @@
 //! * [`Running`] is a node or supervisor in the test's process, and [`LocalNode`] a node of which the test sees
 //!   more.
 //! * [`Process`] is a process of its own. The test reads what it prints.
+//! * [`Ran`] is a command that has ended, and [`CommandLine`] runs the commands of `wardkeep`.
 //! * [`Postgres`] is a database server.
 //! * [`FleetView`] is what a supervisor shows to operators.
 //! * [`until`], [`poll_until`] and [`eventually`] wait for a condition. [`within`] fails a test that hangs.
@@ -16,6 +17,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod cargo;
+mod command;
 mod fleet;
 pub mod frames;
 mod isolation;
@@ -30,12 +32,13 @@ mod python;
 mod wait;
 
 pub use cargo::{example, flags_for_library};
+pub use command::{CommandLine, Ran};
 pub use fleet::{Events, FleetView, node, ward};
 pub use isolation::{alone, assert_passed, only_test, only_this_test, own_process};
 pub use load::{during, repeat};
 pub use local::{LocalNode, Running, find};
 pub use peers::{installed, shell, skip};
-pub use ports::{free_address, single_connection, until_free};
+pub use ports::{connect, connect_lazy, free_address, single_connection, until_free};
 pub use postgres::Postgres;
 pub use process::{FullStream, Printed, Process, signal};
 pub use process_table::{Usage, children, is_listed, lives, processes_with, resident_mib, usage};

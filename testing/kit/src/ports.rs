@@ -1,4 +1,4 @@
-//! Ports for tests that run at the same time.
+//! Ports for tests that run at the same time, and connections to them.
 
 use std::{
     future::ready,
@@ -12,7 +12,7 @@ use std::{
 };
 
 use hyper_util::rt::TokioIo;
-use tonic::transport::Channel;
+use tonic::transport::{Channel, Endpoint};
 use wardkeep_client::endpoint;
 
 use crate::until;
@@ -55,6 +55,16 @@ fn reserve_block() -> Range<u16> {
 /// a moment after its server has closed it.
 pub async fn until_free(address: &str) {
     until(|| TcpStream::connect(address).is_err()).await;
+}
+
+/// A plain tonic channel. Fails if nothing listens at the URI.
+pub async fn connect(uri: &str) -> Channel {
+    Endpoint::from_shared(uri.to_owned()).unwrap().connect().await.unwrap()
+}
+
+/// A plain tonic channel that connects at its first call.
+pub fn connect_lazy(uri: &str) -> Channel {
+    Endpoint::from_shared(uri.to_owned()).unwrap().connect_lazy()
 }
 
 /// A channel that never connects again. So if the server ends its connection, all further calls fail.

@@ -12,7 +12,6 @@ use std::{
         atomic::{AtomicUsize, Ordering::SeqCst},
     },
     task::{Context, Poll},
-    time::Duration,
 };
 
 use bytes::{BufMut as _, Bytes, BytesMut};
@@ -265,6 +264,27 @@ pub async fn get_fleet(channel: &Replicated) -> Result<tonic::Response<Fleet>, S
     within(operator(channel).get_fleet(GetFleetRequest {})).await
 }
 
+/// Makes a call, and reads its stream to the end. Returns the number of messages, and how the stream ended.
+/// `on_message` is called after each message.
+pub async fn read_stream<M>(
+    call: impl Future<Output = Result<tonic::Response<tonic::Streaming<M>>, Status>>,
+    mut on_message: impl FnMut(),
+) -> (usize, Result<(), Status>) {
+    let mut stream = match within(call).await {
+        Ok(stream) => stream.into_inner(),
+        Err(status) => return (0, Err(status)),
+    };
+    let mut messages = 0;
+    loop {
+        match within(stream.message()).await {
+            Ok(Some(_)) => messages += 1,
+            Ok(None) => return (messages, Ok(())),
+            Err(status) => return (messages, Err(status)),
+        }
+        on_message();
+    }
+}
+
 /// Adds a permit when dropped.
 pub struct Dropped(pub Arc<Semaphore>);
 
@@ -275,6 +295,6 @@ impl Drop for Dropped {
 }
 
 /// Fails the test if the future hangs.
-pub async fn within<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(Duration::from_secs(20), future).await.expect("the test hangs")
+pub fn within<T>(future: impl Future<Output = T>) -> impl Future<Output = T> {
+    wardkeep_kit::in_time(20, "a step of the test", future)
 }

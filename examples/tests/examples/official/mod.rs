@@ -21,11 +21,12 @@ use tokio::{net::TcpListener, process::Command, task::JoinSet};
 use tonic::{
     body::Body,
     service::{InterceptorLayer, LayerExt as _, Routes},
-    transport::{Endpoint, Server, server::TcpIncoming},
+    transport::{Server, server::TcpIncoming},
 };
 use tower::{BoxError, Layer, Service, ServiceBuilder, limit::ConcurrencyLimitLayer};
 use tower_http::trace::TraceLayer;
 use wardkeep_client::{Member, Replicated, ReplicationPolicy};
+use wardkeep_kit::connect;
 use wardkeep_node::{Node, Ward, WellFormedLayer, testing::TestNode};
 
 use crate::support::{LocalNode, Process, host, in_time, listening, python, script};
@@ -65,7 +66,7 @@ where
 
 /// A tonic channel with default settings.
 async fn tonic_client(uri: String) -> cases::Channel {
-    channel(Endpoint::from_shared(uri).unwrap().connect().await.unwrap())
+    channel(connect(&uri).await)
 }
 
 fn replicated(uri: &str) -> cases::Channel {

@@ -1,4 +1,4 @@
-//! Starts nodes in this process, and `trouble` nodes in processes of their own.
+//! Starts supervisors and nodes in this process, and `trouble` nodes in processes of their own.
 
 use std::{
     collections::BTreeMap,
@@ -20,6 +20,18 @@ pub async fn host(node: NodeBuilder) -> LocalNode {
     let node = LocalNode::start(node).await;
     node.all_running().await;
     node
+}
+
+/// Starts a supervisor in this process, on a free port. Returns its URI, too.
+pub async fn supervise(builder: SupervisorBuilder) -> (Running, String) {
+    supervise_at(builder, "127.0.0.1:0").await
+}
+
+/// Starts a supervisor in this process, at this address. Returns its URI, too.
+pub async fn supervise_at(builder: SupervisorBuilder, address: &str) -> (Running, String) {
+    let supervisor = builder.bind(address).await.unwrap();
+    let uri = format!("http://{}", supervisor.local_addr());
+    (Running::new(|stop| supervisor.run_until(stop.cancelled_owned())), uri)
 }
 
 /// The program `trouble` on a free port. The process ends when this is dropped.

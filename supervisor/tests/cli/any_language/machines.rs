@@ -5,18 +5,11 @@ use super::{
     *,
 };
 
-async fn start(folder: &Folder, args: &str) -> (Process, Client) {
-    let mut command = folder.command(format!("up --listen 127.0.0.1:0 {args}").trim());
-    let mut up = Process::start(command.stdout(Stdio::piped()).stderr(Stdio::null()));
-    let entrance = Client::to(format!("http://{}", up.out.word_after("call ").await));
-    (up, entrance)
-}
-
 /// Starts the first machine with this file. Returns the arguments with which the node `b` joins it.
 async fn start_first(first: &Folder, keys: &str) -> (Process, Client, String) {
     first.write(keys);
     first.ok(&format!("tls init --name {}", first.site.address)).await;
-    let (up, entrance) = start(first, "").await;
+    let (up, entrance) = first.start_up("").await;
     let command = first.ok("tls token --up --name b").await;
     (up, entrance, command.trim().strip_prefix("wardkeep up ").unwrap().to_owned())
 }
@@ -40,7 +33,7 @@ async fn a_machine_that_joins_is_an_entrance_for_the_fleet_and_may_only_look() {
         let (code, text) = other.run(&format!("up {join}")).await;
         assert!(code == 2 && text.contains("its own db") && text.lines().count() == 1, "{text}");
 
-        let (_other, entrance) = start(other, &format!("{join} -y")).await;
+        let (_other, entrance) = other.start_up(&format!("{join} -y")).await;
         until_calls_end(&entrance, Code::Ok).await;
         while other.ok("ward ls -o name").await != "b/db\nmain/work\n" {}
         assert_eq!(other.run("ward stop work -y").await.0, 7);
@@ -65,19 +58,19 @@ async fn a_machine_restarts_without_the_supervisor_and_keeps_its_rules_and_its_s
         let (first_up, first_entrance, join) = start_first(first, &wards).await;
         while !first.run("status").await.1.contains("is to run on b") {}
         other.write(&wards);
-        let (up, _) = start(other, &join).await;
+        let (up, _) = other.start_up(&join).await;
         until_calls_end(&first_entrance, Code::Ok).await;
         first.ok("ward stop cron -y").await;
         first_up.killed().await;
         up.killed().await;
 
-        let (up, entrance) = start(other, "").await;
+        let (up, entrance) = other.start_up("").await;
         until_calls_end(&entrance, Code::Ok).await;
         assert_eq!(other.site.lines("starts").len(), 1);
 
         // Only the first machine has this rule.
         first.write(&format!("{wards}[[supervisor.service]]\nname = 'work'\nallow = ['client/web']"));
-        let (first_up, _) = start(first, "").await;
+        let (first_up, _) = first.start_up("").await;
         until_calls_end(&entrance, Code::Unauthenticated).await;
         // The node answers this after it has stored the rule.
         while first.run("ward start cron -y").await.0 != 0 {}
@@ -85,7 +78,7 @@ async fn a_machine_restarts_without_the_supervisor_and_keeps_its_rules_and_its_s
         first_up.killed().await;
         up.killed().await;
 
-        let (_up, entrance) = start(other, &join).await;
+        let (_up, entrance) = other.start_up(&join).await;
         until(|| other.site.lines("starts").len() == 3).await;
         until_calls_end(&entrance, Code::Unauthenticated).await;
     })

@@ -29,7 +29,8 @@ use tonic::{
 };
 use tonic_prost::ProstCodec;
 use wardkeep_kit::{
-    Process, during, eventually, is_listed, lives, ms, poll_for, poll_until, repeat, signal, until,
+    CommandLine, Process, Ran, connect_lazy, during, eventually, is_listed, lives, ms, poll_for, poll_until,
+    repeat, signal, until,
 };
 use wardkeep_proto::{Error, v1};
 
@@ -72,13 +73,16 @@ async fn proxy(args: &[&str]) -> (Process, Client) {
     (proxy, Client::to(format!("http://{address}")))
 }
 
+impl CommandLine for Lab {
+    async fn run(&self, line: &str) -> (i32, String) {
+        self.site.run_line(line).await
+    }
+}
+
 impl Lab {
     async fn start() -> Option<Self> {
         let (python, site) = (wardkeep_kit::python().await?.into_string().unwrap(), Site::empty());
-        site.write(
-            "supervisor.toml",
-            &format!("listen = {:?}\ndata_dir = {:?}", site.address, site.path("data")),
-        );
+        site.write_default_supervisor("");
         let supervisor = daemon(&["supervisor", "--config", &site.path("supervisor.toml")]);
         within(site.view()).await;
         Some(Self { processes: vec![supervisor], site, python, dir: SCRIPTS, node_keys: "" })
@@ -128,30 +132,6 @@ impl Lab {
         proxy(&[&["--directory", &self.site.uri()], args].concat()).await
     }
 
-    async fn run(&self, line: &str) -> (i32, String) {
-        let (code, out, err) = self.site.run(&line.split(' ').collect::<Vec<_>>()).await;
-        (code, out + &err)
-    }
-
-    async fn ok(&self, line: &str) -> String {
-        let (code, text) = self.run(line).await;
-        assert_eq!(code, 0, "{line}: {text}");
-        text
-    }
-
-    /// Runs a command until it prints this. Returns its exit code and output.
-    async fn shows(&self, line: &str, part: &str) -> (i32, String) {
-        let begun = tokio::time::Instant::now();
-        loop {
-            let (code, text) = self.run(line).await;
-            if text.contains(part) {
-                return (code, text);
-            }
-            assert!(begun.elapsed() < wardkeep_kit::PATIENCE, "{part:?} is not in\n{text}");
-            sleep(Duration::from_millis(100)).await;
-        }
-    }
-
     /// Waits until a `note` command has written this many lines. Returns the PID in the last one.
     async fn noted(&self, file: &str, lines: usize) -> u32 {
         until(|| self.site.lines(file).len() >= lines).await;
@@ -176,7 +156,7 @@ struct Reply {
 
 impl Client {
     fn to(uri: String) -> Self {
-        Self { channel: Endpoint::from_shared(uri.clone()).unwrap().connect_lazy(), uri }
+        Self { channel: connect_lazy(&uri), uri }
     }
 
     /// A client of the user `nobody`. It needs root.

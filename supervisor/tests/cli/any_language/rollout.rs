@@ -1,6 +1,6 @@
 //! Nodes of two releases, and restarts under jobs.
 
-use wardkeep_kit::until;
+use wardkeep_kit::{CommandLine as _, until};
 
 use super::{WORKER, with_lab};
 

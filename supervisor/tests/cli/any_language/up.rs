@@ -27,6 +27,12 @@ pub(super) async fn with_folder(test: impl AsyncFnOnce(&Folder)) {
     }
 }
 
+impl CommandLine for Folder {
+    async fn run(&self, line: &str) -> (i32, String) {
+        Ran::of(&mut self.command(line)).await.merged()
+    }
+}
+
 impl Folder {
     /// Other tests expect nothing at the usual addresses.
     pub(super) fn write(&self, keys: &str) {
@@ -53,17 +59,6 @@ impl Folder {
         command
     }
 
-    pub(super) async fn run(&self, line: &str) -> (i32, String) {
-        let output = self.command(line).output().await.unwrap();
-        (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
-    }
-
-    pub(super) async fn ok(&self, line: &str) -> String {
-        let (code, text) = self.run(line).await;
-        assert_eq!(code, 0, "{line}: {text}");
-        text
-    }
-
     /// Waits until `wardkeep requests` lists so many.
     pub(super) async fn requests(&self, flags: &str, count: usize) -> Vec<serde_json::Value> {
         eventually(ms(100), async || {
@@ -75,6 +70,14 @@ impl Folder {
             Ok(records.map(|line| line.parse().unwrap()).collect())
         })
         .await
+    }
+
+    /// Starts `up` without a log, and waits until it prints its address.
+    pub(super) async fn start_up(&self, args: &str) -> (Process, Client) {
+        let mut command = self.command(format!("up --listen 127.0.0.1:0 {args}").trim());
+        let mut up = Process::start(command.stdout(Stdio::piped()).stderr(Stdio::null()));
+        let entrance = Client::to(format!("http://{}", up.out.word_after("call ").await));
+        (up, entrance)
     }
 
     /// Starts `up`, and waits until a call is answered.
@@ -251,9 +254,7 @@ async fn callers_at_the_entrance_are_strangers_unless_they_show_a_certificate() 
         // A ward without `allow` is open at the entrance, also on a node that has joined.
         folder.write("");
         folder.site.write("far.toml", &folder.ward("unix:{socket}", open));
-        let mut command = folder.command("up --listen 127.0.0.1:0");
-        let mut up = Process::start(command.stdout(Stdio::piped()).stderr(Stdio::null()));
-        let stranger = Client::to(format!("http://{}", up.out.word_after("call ").await));
+        let (_up, stranger) = folder.start_up("").await;
         join("node", "far").await;
         let _far = Process::start(
             folder

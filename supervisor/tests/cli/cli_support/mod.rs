@@ -4,18 +4,17 @@ pub mod lab;
 
 use std::{
     collections::HashMap,
-    process::Output,
     sync::{Arc, Mutex},
     time::Duration,
 };
 
-use serde_json::Value;
 use tokio::{net::TcpListener, process::Command, task::JoinSet};
 use tokio_stream::{Stream, StreamExt as _, wrappers::TcpListenerStream};
 use tonic::{
     Request, Response, Status,
     transport::{Server, server::Router},
 };
+pub use wardkeep_kit::Ran;
 use wardkeep_proto::{
     error::Bug,
     v1::{
@@ -455,46 +454,4 @@ pub async fn run(args: &[&str]) -> Ran {
 pub async fn finish(mut command: Command) -> Ran {
     let output = tokio::time::timeout(PATIENCE, command.output()).await.expect("the command hangs").unwrap();
     Ran::from(output)
-}
-
-#[derive(Debug)]
-pub struct Ran {
-    pub code: i32,
-    pub stdout: String,
-    pub stderr: String,
-}
-
-impl From<Output> for Ran {
-    fn from(output: Output) -> Self {
-        Self {
-            code: output.status.code().unwrap_or(-1),
-            stdout: String::from_utf8(output.stdout).unwrap(),
-            stderr: String::from_utf8(output.stderr).unwrap(),
-        }
-    }
-}
-
-impl Ran {
-    #[track_caller]
-    pub fn ends_with(&self, code: i32) -> &Self {
-        assert_eq!(self.code, code, "{self:#?}");
-        self
-    }
-
-    #[track_caller]
-    pub fn json(&self) -> Value {
-        serde_json::from_str(&self.stdout).unwrap_or_else(|e| panic!("{e}: {self:#?}"))
-    }
-
-    /// Returns stderr, which must have exactly one line.
-    #[track_caller]
-    pub fn complaint(&self) -> &str {
-        assert_eq!(self.stderr.lines().count(), 1, "{self:#?}");
-        self.stderr.trim_end()
-    }
-
-    #[track_caller]
-    pub fn complaint_json(&self) -> Value {
-        serde_json::from_str(self.complaint()).unwrap_or_else(|e| panic!("{e}: {self:#?}"))
-    }
 }

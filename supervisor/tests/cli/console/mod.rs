@@ -12,17 +12,10 @@ use wardkeep_node::{Node, Ward, WardContext};
 
 use crate::binary::{Site, WARDKEEP, within};
 
-fn configure(site: &Site, settings: &str) {
-    site.write(
-        "supervisor.toml",
-        &format!("listen = {:?}\ndata_dir = {:?}\n{settings}", site.address, site.path("data")),
-    );
-}
-
 /// Starts a supervisor with these settings.
 async fn supervisor(settings: &str, env: &[(&str, &str)]) -> (Site, Process) {
     let site = Site::empty();
-    configure(&site, settings);
+    site.write_default_supervisor(settings);
     let supervisor = site.supervisor(env).await;
     (site, supervisor)
 }
@@ -109,7 +102,7 @@ async fn a_program_is_told_when_a_problem_begins_and_when_it_ends() {
             .await
             .ward("n", "w", |ward| ward.state() == wardkeep_proto::v1::WardState::Quarantined)
             .await;
-        configure(&site, &notify("['/no/such/program']"));
+        site.write_default_supervisor(&notify("['/no/such/program']"));
         site.run(&["config", "apply", "-y"]).await;
         site.until(|fleet| fleet.supervisor.as_ref()?.notify_failures.first().cloned()).await;
         assert!(
@@ -117,7 +110,7 @@ async fn a_program_is_told_when_a_problem_begins_and_when_it_ends() {
         );
 
         let told = notify(&format!("['sh', '-c', 'cat >> {}', 'secret']", site.path("told")));
-        configure(&site, &told);
+        site.write_default_supervisor(&told);
         let (code, said, why) = site.run(&["config", "apply", "-y"]).await;
         assert!(code == 0 && !said.contains("secret"), "{said}{why}");
         until(|| site.lines("told").len() == 1).await;

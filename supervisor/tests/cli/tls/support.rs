@@ -14,7 +14,7 @@ use tonic::{
 };
 use tonic_prost::ProstCodec;
 use tower::{BoxError, Service, service_fn};
-use wardkeep_kit::{LocalNode, Process, free_address, until, within};
+use wardkeep_kit::{LocalNode, Process, Ran, free_address, within};
 use wardkeep_node::{Node, NodeBuilder, ServiceWard, Ward, WardContext};
 use wardkeep_proto::tls::Server;
 use wardkeep_tls::Credentials;
@@ -60,7 +60,7 @@ impl Fleet {
     /// Waits until the supervisor has logged this.
     pub async fn logs(&self, text: &str) {
         eprintln!("waiting for {text:?} in the log");
-        within(until(|| self.site.lines("log").iter().any(|line| line.contains(text)))).await;
+        within(self.site.until_line("log", text)).await;
     }
 
     pub fn uri(&self) -> String {
@@ -71,8 +71,7 @@ impl Fleet {
     pub async fn run(&self, machine: &str, line: &str) -> (i32, String) {
         let mut command = wardkeep();
         command.args(line.split(' ')).env("WARDKEEP_TLS_DIR", self.site.path(machine)).env_remove("COLUMNS");
-        let output = command.output().await.unwrap();
-        (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+        Ran::of(&mut command).await.merged()
     }
 
     pub async fn ok(&self, machine: &str, line: &str) -> String {

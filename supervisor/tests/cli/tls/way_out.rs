@@ -2,8 +2,8 @@
 
 use std::process::Stdio;
 
-use tonic::{Code, transport::Endpoint};
-use wardkeep_kit::{Process, ms, poll_until, python, until, within};
+use tonic::Code;
+use wardkeep_kit::{Process, connect_lazy, ms, poll_until, python, until, within};
 
 use super::support::*;
 use crate::binary::{serve, wardkeep};
@@ -28,7 +28,7 @@ async fn a_program_calls_as_its_node_and_has_no_more_rights_on_that_node() {
         let _node = Process::start(command.stderr(Stdio::null()));
         until(|| !fleet.site.lines("way-out").is_empty()).await;
         let uri = format!("http://{}", fleet.site.lines("way-out")[0]);
-        let way_out = Endpoint::from_shared(uri.clone()).unwrap().connect_lazy();
+        let way_out = connect_lazy(&uri);
         // Until the directory says who offers the service, its calls go to any node.
         let health = ["health", "--address", &uri, "--service", "test.Work"];
         poll_until(ms(50), async || wardkeep().args(health).output().await.unwrap().status.success()).await;

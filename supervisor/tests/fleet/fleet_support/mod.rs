@@ -7,7 +7,7 @@ use tokio::{
     task::JoinHandle,
 };
 use tokio_stream::{Stream, StreamExt as _, wrappers::ReceiverStream};
-use tonic::{Request, Response, Status, Streaming, transport::Channel};
+use tonic::{Request, Response, Status, Streaming};
 use uuid::Uuid;
 use wardkeep::supervisor::{Supervisor, SupervisorBuilder};
 pub use wardkeep_kit::*;
@@ -78,7 +78,7 @@ impl Sup {
     }
 
     pub async fn directory(&self, service: &str) -> Streaming<v1::DirectoryView> {
-        let mut client = DirectoryClient::new(channel(&self.uri).await);
+        let mut client = DirectoryClient::new(connect(&self.uri).await);
         let request = v1::WatchDirectoryRequest { service: service.into() };
         client.watch(request).await.unwrap().into_inner()
     }
@@ -112,10 +112,6 @@ pub fn timed<T>(message: T, timeout: Duration) -> Request<T> {
 
 pub fn error(status: &Status) -> Error {
     Error::from_status(status)
-}
-
-pub async fn channel(uri: &str) -> Channel {
-    tonic::transport::Endpoint::from_shared(uri.to_owned()).unwrap().connect().await.unwrap()
 }
 
 // --- real nodes ---
@@ -215,7 +211,7 @@ impl FakeNode {
         if let Some(kind) = first {
             up.send(v1::NodeMessage { kind: Some(kind) }).await.unwrap();
         }
-        let client = StewardshipClient::new(channel(uri).await);
+        let client = StewardshipClient::new(connect(uri).await);
         let mut client = client.max_encoding_message_size(usize::MAX);
         let down = client.attend(ReceiverStream::new(queue)).await?.into_inner();
         Ok(Self { up, down })
@@ -225,7 +221,7 @@ impl FakeNode {
     /// still hold it. Returns after the Welcome.
     pub async fn attend(sup: &Sup, hello: v1::Hello) -> Result<(Self, v1::Welcome), Status> {
         let claim = v1::ClaimNameRequest { node: hello.node.clone(), ..Default::default() };
-        Box::pin(async { StewardshipClient::new(channel(&sup.uri).await).claim_name(claim).await }).await?;
+        Box::pin(async { StewardshipClient::new(connect(&sup.uri).await).claim_name(claim).await }).await?;
         Box::pin(Self::attend_unasked(sup, hello)).await
     }
 

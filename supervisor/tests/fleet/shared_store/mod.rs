@@ -10,7 +10,7 @@ mod security;
 use std::{fs, process::Stdio};
 
 use serde_json::Value as Json;
-use wardkeep_kit::{Postgres, Process, free_address, until};
+use wardkeep_kit::{Postgres, Process, Ran, free_address};
 
 use crate::binary::{Site, serve, wardkeep};
 
@@ -51,7 +51,7 @@ impl Fleet {
     }
 
     async fn logs(&self, machine: &str, text: &str) {
-        until(|| self.site.lines(&format!("{machine}.log")).iter().any(|line| line.contains(text))).await;
+        self.site.until_line(&format!("{machine}.log"), text).await;
     }
 
     /// Starts supervisor `n`, and waits until it "leads" or "stands by".
@@ -73,9 +73,7 @@ impl Fleet {
         command.args(line.split(' ')).envs(self.env.clone()).env("WARDKEEP_TLS_DIR", self.site.path(machine));
         command
             .stdin(input.map_or(Stdio::null(), |name| fs::File::open(self.site.path(name)).unwrap().into()));
-        let output = command.env_remove("COLUMNS").output().await.unwrap();
-        let text = |bytes| String::from_utf8(bytes).unwrap();
-        (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
+        Ran::of(command.env_remove("COLUMNS")).await.parts()
     }
 
     async fn ok(&self, machine: &str, line: &str) -> String {

@@ -61,7 +61,7 @@ async fn safe_requests_are_hedged_and_repeated_and_others_are_sent_once() {
         };
         assert_eq!((failed.status, failed.body.as_str()), (500, "<h1>our own page</h1>"));
         let id = failed.head.lines().find_map(|line| line.strip_prefix("wardkeep-error-id: ")).unwrap();
-        let shown = folder.shows(&format!("error show {id}"), "POST /break was answered with 500").await;
+        let (_, shown) = folder.shows(&format!("error show {id}"), "POST /break was answered with 500").await;
         assert!(!shown.contains("secret"), "{shown}");
     })
     .await;
@@ -84,7 +84,7 @@ async fn restarts_and_deploys_lose_no_request_and_reports_have_no_contents() {
             let (_, lasted) = tokio::join!(folder.ok("ward restart web -y"), lasts);
             assert!(lasted >= Duration::from_secs(2), "{lasted:?}");
 
-            let shown = folder.shows("ward show web", "GET /users/{id}").await;
+            let (_, shown) = folder.shows("ward show web", "GET /users/{id}").await;
             assert!(!shown.contains("secret"), "{shown}");
 
             folder.site.write("flaw", "name");

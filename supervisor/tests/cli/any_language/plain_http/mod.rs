@@ -101,6 +101,13 @@ impl Web {
     }
 }
 
+/// Starts this command for `proxy`, and waits until it serves.
+async fn start_proxy(command: &mut tokio::process::Command) -> (Process, Web) {
+    let mut proxy = Process::start(command.stderr(Stdio::piped()));
+    let web = Web(proxy.err.word_after("serving HTTP on ").await);
+    (proxy, web)
+}
+
 impl Folder {
     fn web_ward(&self, name: &str, keys: &str) -> String {
         let command = format!("{} -B web.py", self.python);
@@ -116,6 +123,11 @@ impl Folder {
     async fn up_web(&self, args: &str, copies: u64) -> (Process, Web) {
         fs::write(self.site.path("web.py"), include_str!("web.py")).unwrap();
         let mut command = self.command(format!("up --listen 127.0.0.1:0 {args}").trim());
+        self.start_web(&mut command, copies).await
+    }
+
+    /// Starts this command for `up`, and waits until so many copies are ready.
+    async fn start_web(&self, command: &mut tokio::process::Command, copies: u64) -> (Process, Web) {
         let mut up = Process::start(command.stdout(Stdio::piped()).stderr(Stdio::null()));
         let web = Web(up.out.word_after("http://").await);
         self.ready_copies(copies).await;
@@ -132,9 +144,7 @@ impl Folder {
     async fn web_proxy(&self, flags: &str, members: &[String]) -> (Process, Web) {
         let mut command = self.command(format!("proxy --protocol http --listen 127.0.0.1:0 {flags}").trim());
         command.args(members.iter().flat_map(|address| ["--member", address]));
-        let mut proxy = Process::start(command.stderr(Stdio::piped()));
-        let web = Web(proxy.err.word_after("serving HTTP on ").await);
-        (proxy, web)
+        start_proxy(&mut command).await
     }
 
     /// Returns two servers and their proxy, when both get requests.
@@ -157,17 +167,5 @@ impl Folder {
     async fn incarnation_of(&self, ward: &str) -> u64 {
         let shown: serde_json::Value = self.ok(&format!("ward show {ward} -o json")).await.parse().unwrap();
         shown["ward"]["incarnation"].as_u64().unwrap()
-    }
-
-    async fn shows(&self, line: &str, part: &str) -> String {
-        let begun = tokio::time::Instant::now();
-        loop {
-            let (_, text) = self.run(line).await;
-            if text.contains(part) {
-                return text;
-            }
-            assert!(begun.elapsed() < wardkeep_kit::PATIENCE, "{part:?} is not in\n{text}");
-            sleep(Duration::from_millis(100)).await;
-        }
     }
 }

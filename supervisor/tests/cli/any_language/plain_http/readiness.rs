@@ -39,7 +39,7 @@ async fn a_probe_that_is_refused_or_redirected_is_told_with_a_remedy_that_works(
             |url: &str| folder.write(&folder.web_ward("web", &format!("probe = {{ http = '{url}' }}")));
         probe("/health");
         let (_up, web) = folder.up_web("", 0).await;
-        let told = folder.shows("status -o json", "400 Bad Request; if it needs").await;
+        let (_, told) = folder.shows("status -o json", "400 Bad Request; if it needs").await;
         assert!(told.contains("http://YOUR-HOST/PATH"), "{told}");
 
         probe("http://shop.test/health");

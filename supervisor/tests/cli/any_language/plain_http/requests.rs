@@ -48,7 +48,7 @@ async fn under_faults_records_totals_and_the_log_agree_with_the_caller_and_the_s
         let faults = ["none", "hangs", "hangs", "fails", "none", "dies", "none", "fails", "always"];
         let counted = meet_faults(folder, &web, &faults, "app").await;
 
-        let shown = folder.shows("ward show app", "9: 1 failed, 0 refused").await;
+        let (_, shown) = folder.shows("ward show app", "9: 1 failed, 0 refused").await;
         assert!(shown.contains(": copy "), "{shown}");
         folder.shows("ward show app", "replaced    1 copy").await;
         let shown: Value = folder.ok("ward show app -o json").await.parse().unwrap();

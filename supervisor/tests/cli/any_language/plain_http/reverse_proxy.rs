@@ -90,8 +90,7 @@ async fn the_entrance_leads_to_its_own_wards_and_the_way_out_to_all() {
         // A proxy of its own, which believes a web server on its machine.
         let mut command = folder.command("proxy --protocol http --listen 127.0.0.1:0");
         command.args(["--service", "stock", "--directory", &folder.site.uri()]);
-        let mut proxy = Process::start(command.stderr(Stdio::piped()));
-        let behind = Web(proxy.err.word_after("serving HTTP on ").await);
+        let (_proxy, behind) = start_proxy(&mut command).await;
         let seen = behind.ask_with("GET /headers", forged).await.body;
         assert!(seen.contains("for: 192.0.2.1, 127.0.0.1\n") && seen.contains("proto: https\n"), "{seen}");
         assert!(!seen.contains("wardkeep-"), "{seen}");

@@ -10,7 +10,7 @@ async fn each_failed_page_counts_once_in_a_group_of_its_own_and_has_its_tracebac
         for page in ["checkout", "stats", "checkout"] {
             let reply = web.ask(&format!("GET /raise/{page}")).await;
             let id = &reply.head.split_once("wardkeep-error-id: ").unwrap().1[..36];
-            let shown = folder.shows(&format!("error show {id}"), "matched by time").await;
+            let (_, shown) = folder.shows(&format!("error show {id}"), "matched by time").await;
             assert!(
                 shown.contains("\n  File ") && shown.contains(&format!("LookupError: nothing for {page}")),
                 "{shown}"
@@ -36,7 +36,7 @@ async fn two_hundred_slugs_are_one_route_and_leave_room_for_others() {
         web.ok("GET /users").await;
         web.ok("GET /users").await;
 
-        let shown = folder.shows("ward show app", "GET /users").await;
+        let (_, shown) = folder.shows("ward show app", "GET /users").await;
         assert!(shown.contains("GET /pid/{slug}") && !shown.contains("shoe"), "{shown}");
     })
     .await;

@@ -26,16 +26,7 @@ impl Folder {
         let mut command = tokio::process::Command::new(words[0]);
         command.args(&words[1..]).arg("sh").arg(usual.get_program()).args(usual.get_args());
         command.envs(usual.get_envs().filter_map(|(name, value)| Some((name, value?))));
-        command
-            .current_dir(self.site.dir.path())
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null());
-
-        let mut up = Process::start(&mut command);
-        let web = Web(up.out.word_after("http://").await);
-        self.ready_copies(copies).await;
-        (up, web)
+        self.start_web(command.current_dir(self.site.dir.path()).stdin(Stdio::null()), copies).await
     }
 
     /// Each start of a copy notes how many of them run. Only the one who stops a copy gets its memory back.

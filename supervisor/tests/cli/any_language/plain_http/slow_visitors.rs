@@ -21,10 +21,7 @@ impl Folder {
 
         let mut command = self.command(format!("up --listen 127.0.0.1:0 {flags}").trim());
         command.env("TMPDIR", self.site.path(temporary));
-        let mut up = Process::start(command.stdout(Stdio::piped()).stderr(Stdio::null()));
-        let web = Web(up.out.word_after("http://").await);
-        self.ready_copies(1).await;
-        (up, web)
+        self.start_web(&mut command, 1).await
     }
 
     /// The files without a name in `tmp` that a process has open.

@@ -20,10 +20,7 @@ impl Folder {
     }
 
     async fn up_installed(&self, line: &str) -> (Process, Web) {
-        let mut up = Process::start(&mut self.installed(line));
-        let web = Web(up.out.word_after("http://").await);
-        self.ready_copies(1).await;
-        (up, web)
+        self.start_web(&mut self.installed(line), 1).await
     }
 
     /// Installs a program that runs this script, and then wardkeep.
@@ -211,9 +208,7 @@ async fn a_proxy_hands_over_at_sigusr2_and_systemd_still_hears_from_it() {
         let _server = folder.web_server(&member);
         until(|| std::net::TcpStream::connect(&member).is_ok()).await;
         let systemd = tokio::net::UnixDatagram::bind(folder.site.path("notify")).unwrap();
-        let mut proxy =
-            Process::start(command.env("NOTIFY_SOCKET", folder.site.path("notify")).stderr(Stdio::piped()));
-        let web = Web(proxy.err.word_after("serving HTTP on ").await);
+        let (mut proxy, web) = start_proxy(command.env("NOTIFY_SOCKET", folder.site.path("notify"))).await;
         web.ok("GET /pid").await;
 
         for _ in 0..2 {
@@ -304,10 +299,7 @@ async fn a_rejected_release_does_not_start_when_up_itself_runs_behind_the_link()
         let start = async || {
             let mut command = folder.command("up --listen 127.0.0.1:0");
             command.current_dir(path("current")).env("PWD", path("current"));
-            let mut up = Process::start(command.stdout(Stdio::piped()).stderr(Stdio::null()));
-            let web = Web(up.out.word_after("http://").await);
-            folder.ready_copies(1).await;
-            (up, web)
+            folder.start_web(&mut command, 1).await
         };
         symlink("r1", path("current")).unwrap();
         let (mut up, _) = start().await;

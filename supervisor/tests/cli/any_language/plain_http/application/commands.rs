@@ -117,7 +117,7 @@ async fn a_procfile_serves_after_two_commands_and_the_logs_of_all_wards_are_merg
         let (mut up, web) = folder.up_web("", 2).await;
         assert_eq!(web.ok("POST /MODE").await, "live");
         assert_eq!(folder.runs("worker", &["1"]).await[0].password, "first-secret");
-        let logs = folder.shows("logs", "worker has started").await;
+        let (_, logs) = folder.shows("logs", "worker has started").await;
         let names = Vec::from_iter(logs.lines().map(|line| line.split(' ').next().unwrap()));
         assert_eq!(names, ["release", "worker"], "{logs}");
 

@@ -18,7 +18,7 @@ async fn an_undo_takes_back_the_variables_of_its_deploy_and_keeps_those_that_wer
 
         folder.password("second-secret");
         let (up, web) = folder.restart_up(up, 2).await;
-        let mut shown = folder.shows("status", "other values than its files have for PASSWORD").await;
+        let (_, mut shown) = folder.shows("status", "other values than its files have for PASSWORD").await;
         // Nobody has asked for this release.
         folder.release("3", &[]);
         shown += &folder.ok("config apply -y").await;
