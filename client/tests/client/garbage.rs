@@ -30,6 +30,7 @@ use wardkeep_proto::{
 use crate::common::{
     framed,
     raw::{Raw, Step},
+    read_stream,
     records::{Records, panics},
     within,
 };

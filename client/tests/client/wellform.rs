@@ -23,6 +23,7 @@ use crate::common;
 use crate::common::{
     framed,
     raw::{Raw, Step},
+    read_stream,
     records::{Records, panics},
     within,
 };

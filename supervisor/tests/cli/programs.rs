@@ -3,7 +3,6 @@
 use std::{fs, os::unix::fs::PermissionsExt as _, process::Stdio};
 
 use nix::sys::signal::Signal;
-use tokio::time::sleep;
 use wardkeep_kit::{CommandLine, Postgres, Process, free_address, installed, signal, until};
 
 use crate::binary::{self, Site, within};

@@ -12,11 +12,10 @@ use std::{
 use nix::sys::signal::Signal;
 use tokio::{
     process::{Child, Command},
-    time::timeout,
+    time::{Instant, sleep, timeout},
 };
 use tonic::transport::Channel;
 use wardkeep_client::{Member, Replicated};
-use wardkeep_kit::retry_for;
 use wardkeep_proto::{
     supervisors::Supervisors,
     v1::{self, Verdict, WardState, deploys_client::DeploysClient, operator_client::OperatorClient},
@@ -522,13 +521,19 @@ impl Cluster {
     /// # Errors
     /// Fails after `patience`, with the latest states.
     pub async fn until(&self, patience: Duration, is: impl Fn(&NodeStates) -> bool) -> Outcome<NodeStates> {
-        let check = async || match self.node_states().await {
-            Ok(node_states) if is(&node_states) => Ok(node_states),
-            seen => Err(seen),
-        };
-        retry_for(patience, POLL_INTERVAL, check).await.map_err(|seen| {
-            SuiteError(format!("the nodes did not get into the expected state within {patience:?}: {seen:?}"))
-        })
+        let deadline = Instant::now() + patience;
+        loop {
+            let seen = self.node_states().await;
+            match seen {
+                Ok(node_states) if is(&node_states) => return Ok(node_states),
+                seen if Instant::now() >= deadline => {
+                    return Err(SuiteError(format!(
+                        "the nodes did not get into the expected state within {patience:?}: {seen:?}"
+                    )));
+                }
+                _ => sleep(POLL_INTERVAL).await,
+            }
+        }
     }
 
     /// Waits until every node is healthy according to the supervisor, and answers correctly.
@@ -539,7 +544,13 @@ impl Cluster {
         let node_states =
             self.until(patience, |now| now.len() == 3 && now.values().all(|state| state.healthy)).await?;
         for place in &self.nodes {
-            retry_for(patience, POLL_INTERVAL, async || self.answers(place.path).await).await?;
+            let deadline = Instant::now() + patience;
+            while let Err(why) = self.answers(place.path).await {
+                if Instant::now() >= deadline {
+                    return Err(why);
+                }
+                sleep(POLL_INTERVAL).await;
+            }
         }
         Ok(node_states)
     }

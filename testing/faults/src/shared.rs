@@ -2,11 +2,15 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use tokio::{process::Child, task::block_in_place, time::timeout};
+use tokio::{
+    process::Child,
+    task::block_in_place,
+    time::{Instant, sleep, timeout},
+};
 use tonic_health::pb::{
     HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient,
 };
-use wardkeep_kit::{Postgres, ms, retry_for};
+use wardkeep_kit::Postgres;
 use wardkeep_proto::supervisors::LEADERSHIP;
 
 use crate::{Context as _, Outcome, SuiteError, proxy::Proxy, world::SmallDisk};
@@ -120,13 +124,16 @@ impl Shared {
     /// # Errors
     /// Fails after `patience`.
     pub async fn until(&self, patience: Duration, is: impl Fn(&[usize]) -> bool) -> Outcome<Vec<usize>> {
-        retry_for(patience, ms(20), async || {
+        let deadline = Instant::now() + patience;
+        loop {
             let leaders = self.leaders().await;
-            if !is(&leaders) {
+            if is(&leaders) {
+                return Ok(leaders);
+            }
+            if Instant::now() > deadline {
                 return Err(SuiteError(format!("after {patience:?}, these supervisors lead: {leaders:?}")));
             }
-            Ok(leaders)
-        })
-        .await
+            sleep(Duration::from_millis(20)).await;
+        }
     }
 }

@@ -44,9 +44,7 @@ pub use process::{FullStream, Printed, Process, signal};
 pub use process_table::{Usage, children, is_listed, lives, processes_with, resident_mib, usage};
 pub use python::python;
 use tracing_subscriber::EnvFilter;
-pub use wait::{
-    PATIENCE, eventually, in_time, ms, poll_for, poll_until, retry_for, until, within, within_time,
-};
+pub use wait::{PATIENCE, eventually, in_time, ms, poll_for, poll_until, until, within, within_time};
 
 /// Whether tests that repeat something do so for much longer. `WARDKEEP_LONG=1` asks for that.
 pub fn long() -> bool {

@@ -1,6 +1,6 @@
 //! Waits for a condition, and limits how long a test may take.
 //!
-//! Only [`eventually`] and [`retry_for`] give up. The other waits rely on the [`within`] around the test.
+//! Only [`eventually`] gives up. The other waits rely on the [`within`] around the test.
 
 use std::time::Duration;
 
@@ -69,27 +69,14 @@ pub async fn poll_for<T>(pause: Duration, mut probe: impl AsyncFnMut() -> Option
     }
 }
 
-/// Repeats `attempt` until it succeeds. An attempt that has begun is never cut off.
-///
-/// # Errors
-/// Returns the error of the first attempt that fails after `patience`.
-pub async fn retry_for<T, E>(
-    patience: Duration,
-    pause: Duration,
-    mut attempt: impl AsyncFnMut() -> Result<T, E>,
-) -> Result<T, E> {
-    let deadline = Instant::now() + patience;
+/// Repeats `check` until it passes. After [`PATIENCE`], the test fails with the last complaint of `check`.
+pub async fn eventually<T>(pause: Duration, mut check: impl AsyncFnMut() -> Result<T, String>) -> T {
+    let deadline = Instant::now() + PATIENCE;
     loop {
-        match attempt().await {
-            Ok(done) => return Ok(done),
-            Err(error) if Instant::now() >= deadline => return Err(error),
-            Err(_) => {}
+        match check().await {
+            Ok(found) => return found,
+            Err(complaint) => assert!(Instant::now() < deadline, "{complaint}"),
         }
         sleep(pause).await;
     }
-}
-
-/// Repeats `check` until it passes. After [`PATIENCE`], the test fails with the last complaint of `check`.
-pub async fn eventually<T>(pause: Duration, check: impl AsyncFnMut() -> Result<T, String>) -> T {
-    retry_for(PATIENCE, pause, check).await.unwrap_or_else(|complaint| panic!("{complaint}"))
 }

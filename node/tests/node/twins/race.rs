@@ -5,6 +5,7 @@ use std::time::Duration;
 use wardkeep_client::{
     HedgeDelay, Member, Replicated, ReplicatedBuilder, ReplicationPolicy, ResponseExt as _,
 };
+use wardkeep_kit::{ms, poll_until};
 use wardkeep_proto::v1::{Fate, WardRequest, WatchEventsRequest, operator_client::OperatorClient};
 
 use super::{Caller, START, WATCH, failure};
@@ -133,9 +134,7 @@ async fn a_ward_that_finishes_nothing_is_restarted_although_each_attempt_loses()
         healthy.running("trouble", 1).await;
         insides.gate.open();
         let mut client = OperatorClient::new(channel(&stuck, &healthy, ReplicationPolicy::All(2)).await);
-        let calls = async {
-            poll_until(ms(100), async || client.start_ward(make("gate")).await.is_err()).await;
-        };
+        let calls = poll_until(ms(100), async || client.start_ward(make("gate")).await.is_err());
         tokio::select! {
             () = calls => panic!("a call has failed"),
             _ = stuck.running("trouble", 2) => {}

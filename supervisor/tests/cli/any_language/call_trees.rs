@@ -77,9 +77,14 @@ impl Client {
     }
 
     /// Makes one call after the other, until the result is dropped.
-    fn keep_buying(&self, method: &'static str) -> JoinSet<Infallible> {
+    fn keep_buying(&self, method: &'static str) -> JoinSet<()> {
         let client = self.clone();
-        JoinSet::from_iter([repeat(ms(50), async move || _ = client.buy(method).await)])
+        JoinSet::from_iter([async move {
+            loop {
+                _ = client.buy(method).await;
+                sleep(Duration::from_millis(50)).await;
+            }
+        }])
     }
 }
 

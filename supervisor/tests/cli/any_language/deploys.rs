@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeSet,
-    convert::Infallible,
     fs,
     os::unix::fs::symlink,
     sync::{Arc, Mutex},
@@ -100,20 +99,20 @@ impl Client {
 }
 
 /// Calls to some nodes, until this is dropped.
-struct Load(
-    Arc<Mutex<BTreeSet<String>>>,
-    #[expect(dead_code, reason = "it owns the callers")] JoinSet<Infallible>,
-);
+struct Load(Arc<Mutex<BTreeSet<String>>>, #[expect(dead_code, reason = "it owns the callers")] JoinSet<()>);
 
 impl Load {
     fn on(nodes: &[&Client], method: &'static str) -> Self {
         let (answers, mut callers) = (Arc::<Mutex<BTreeSet<_>>>::default(), JoinSet::new());
         for node in nodes {
             let (node, answers) = (Client::clone(node), answers.clone());
-            callers.spawn(repeat(ms(10), async move || {
-                let answer = node.thumb(method).await;
-                answers.lock().unwrap().insert(answer);
-            }));
+            callers.spawn(async move {
+                loop {
+                    let answer = node.thumb(method).await;
+                    answers.lock().unwrap().insert(answer);
+                    sleep(Duration::from_millis(10)).await;
+                }
+            });
         }
         Self(answers, callers)
     }

@@ -13,7 +13,6 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use tonic_health::pb::health_check_response::ServingStatus;
-use wardkeep_kit::{ms, poll_until};
 use wardkeep_proto::v1::{self, operator_client::OperatorClient};
 
 use super::{Fault, Finding, Needs, Scene, TEMPLATE};
@@ -252,7 +251,9 @@ async fn cut_from_store(scene: &mut Scene, leader: usize) -> Outcome<Finding> {
 async fn cut_standby_from_store(scene: &mut Scene, leader: usize) -> Outcome<Finding> {
     let (standby, shared) = ((leader + 1) % 3, scene.cluster.shared()?);
     let says = async |status| {
-        poll_until(ms(20), async || shared.health(standby).await == Some(status)).await;
+        while shared.health(standby).await != Some(status) {
+            sleep(Duration::from_millis(20)).await;
+        }
     };
     timeout(PATIENCE, says(ServingStatus::NotServing)).await.context("a standby")?;
     shared.supervisors[standby].to_store.set(Faults::partition());
@@ -323,8 +324,11 @@ async fn fail_over(scene: &mut Scene, _: usize) -> Outcome<Finding> {
     let promoted = Instant::now();
     // The old leader may still say that it leads, so only a write shows that somebody does.
     let request = v1::NodeRequest { node: VICTIM.name().into(), detach: true, ..Default::default() };
-    let writes =
-        poll_until(ms(20), async || scene.cluster.operator().undrain_node(request.clone()).await.is_ok());
+    let writes = async {
+        while scene.cluster.operator().undrain_node(request.clone()).await.is_err() {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
     timeout(PATIENCE, writes).await.context("a write after the failover")?;
     let (mut found, took) =
         (Finding { detected: Some(scene.begun.elapsed()), ..Finding::default() }, promoted.elapsed());

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use tokio::time::{Instant, sleep, timeout};
-use wardkeep_kit::{ms, retry_for, usage};
+use wardkeep_kit::usage;
 use wardkeep_proto::v1::{self, EventKind};
 
 use super::{Fault, Finding, Needs, Scene, TEMPLATE};
@@ -268,8 +268,14 @@ async fn second_on_other_disk(scene: &mut Scene) -> Outcome<Finding> {
 }
 
 async fn wait_until_listening(address: std::net::SocketAddr) -> Outcome<()> {
-    let connect = async || tokio::net::TcpStream::connect(address).await.map(drop);
-    retry_for(PATIENCE, ms(20), connect).await.map_err(|why| SuiteError(format!("{address}: {why}")))
+    let deadline = Instant::now() + PATIENCE;
+    while let Err(why) = tokio::net::TcpStream::connect(address).await {
+        if Instant::now() > deadline {
+            return Err(SuiteError(format!("{address}: {why}")));
+        }
+        sleep(Duration::from_millis(20)).await;
+    }
+    Ok(())
 }
 
 // --- clocks ---

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Asks without a pause until `work` has ended. No request may fail.
+/// Asks again and again until `work` has ended. No request may fail.
 pub(super) async fn under_load<T>(web: &Web, work: impl Future<Output = T>) -> T {
     let mut number = 0_u64;
     let ask = async || {
