@@ -21,7 +21,9 @@ import keys
 import sources
 import stores
 import tour
-from lab import HERE, ROOT, Failure, Lab, releases
+from lab import HERE, Lab, releases
+from rig import ROOT
+from rig.checks import Failure
 
 # What only some tours see depends on timing, and is not recorded.
 TOURS = 3

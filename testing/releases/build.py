@@ -7,7 +7,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from lab import ROOT
+from rig import ROOT
 
 TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "ci/releases"
 

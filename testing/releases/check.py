@@ -5,7 +5,6 @@ import argparse
 import gzip
 import json
 import os
-import signal
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -21,7 +20,9 @@ import keys
 import postgres
 import sources
 import tour
-from lab import HERE, ROOT, Failure, Lab, releases
+from lab import HERE, Lab, releases
+from rig import ROOT
+from rig.checks import Failure
 
 # The findings of each check, by its name, such as `da87370 jobs`.
 Findings = dict[str, list[str]]
@@ -125,8 +126,6 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", type=Path, help="the `wardkeep` to check")
     binary = parser.parse_args().binary.resolve()
-    # Otherwise SIGTERM would leave daemons behind.
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
     return run(binary, releases())
 
 

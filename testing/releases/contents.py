@@ -9,8 +9,10 @@ from typing import Any
 
 import deploys
 import fleet
-from lab import Failure, Lab, wait_for
+from lab import Lab
 from postgres import Postgres
+from rig.checks import Failure
+from rig.fleet import wait_for
 from stores import OPENED, start_node, start_supervisor, use_certificate
 
 # What a store says about nodes and wards. Their other fields describe the present.

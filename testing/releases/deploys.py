@@ -4,7 +4,8 @@ import os
 from datetime import datetime
 from typing import Any
 
-from lab import Lab, wait_for
+from lab import Lab
+from rig.fleet import wait_for
 
 # It runs once a year, half a minute after the date at which stores are written.
 SCHEDULE = """

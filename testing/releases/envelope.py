@@ -2,11 +2,12 @@
 
 import json
 import sys
-from contextlib import closing
-from http.client import HTTPConnection
 from pathlib import Path
 
-from lab import PATIENCE, Failure, Lab, wait_for
+from lab import Lab
+from rig.checks import Failure
+from rig.fleet import PATIENCE, wait_for
+from rig.web import fetch
 
 ECHO = """
 import http.server, os
@@ -47,17 +48,15 @@ REQUESTS: list[tuple[str, str, bytes, int, dict[str, str]]] = [
 
 
 def is_echoed(proxy: str, method: str, path: str, body: bytes, status: int, headers: dict[str, str]) -> bool:
-    with closing(HTTPConnection(proxy, timeout=PATIENCE)) as connection:
-        connection.request(method, path, body or None, headers | {"x-status": str(status)})
-        reply = connection.getresponse()
-        return (reply.status, reply.headers.get_all("x-seen"), reply.read()) == (status, [method, path], body)
+    reply = fetch(proxy, method, path, body or None, headers | {"x-status": str(status)}, seconds=PATIENCE)
+    return (reply.status, reply.headers.get_all("x-seen"), reply.body) == (status, [method, path], body)
 
 
 def check(supervisor: Path, proxy: Path, node: Path) -> str:
     with Lab(supervisor) as lab:
         lab.write("echo.py", ECHO)
         lab.write("n1.toml", NODE)
-        lab.supervise("")
+        lab.supervise()
         lab.serve("n1", "serve node --name n1 --config n1.toml", binary=node)
         lab.await_wards({"n1/web": "running"})
         address = lab.serve("proxy", "proxy --protocol http --service web", binary=proxy)

@@ -2,7 +2,8 @@
 
 from typing import Any
 
-from lab import Lab, wait_for
+from lab import Lab
+from rig.fleet import wait_for
 
 # Python's gRPC would spin with a shifted clock.
 WORKER = """

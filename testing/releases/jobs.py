@@ -10,7 +10,8 @@ from pathlib import Path
 from typing import Any
 
 import fleet
-from lab import Lab, wait_for
+from lab import Lab
+from rig.fleet import wait_for
 from stores import OPENED, WRITTEN, pack, start_node
 
 ARCHIVE = "jobs.tar.gz"

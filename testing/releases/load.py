@@ -1,13 +1,12 @@
 """Calls through a proxy and jobs, from a client that knows only the .proto files of a release. It checks all answers."""
 
 import itertools
-import threading
 import uuid
 from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Any, Self
+from typing import Any
 
 import grpc
 from google.protobuf import (
@@ -18,7 +17,10 @@ from google.protobuf import (
     timestamp_pb2,
 )
 from google.protobuf.wrappers_pb2 import StringValue
-from lab import HERE, PATIENCE, Failure, wait_for
+from lab import HERE
+from rig.checks import Failure
+from rig.fleet import PATIENCE, wait_for
+from rig.load import Load
 
 CALLERS = ("Read", "Read", "Write", "Write")
 
@@ -29,10 +31,9 @@ def connect(address: str) -> grpc.Channel:
     return grpc.insecure_channel(address, options)
 
 
-class Load:
-    """Runs during a `with` block."""
-
+class CallsAndJobs(Load):
     def __init__(self, release: str, supervisor: str, proxy: str) -> None:
+        super().__init__()
         self.types = descriptor_pool.DescriptorPool()
         for module in (duration_pb2, timestamp_pb2):
             self.types.AddSerializedFile(module.DESCRIPTOR.serialized_pb)
@@ -46,33 +47,22 @@ class Load:
         self.writes: list[str] = []
         # Requests by the ID of their job.
         self.jobs: dict[str, str] = {}
-        self.ended = threading.Event()
         work: list[tuple[Callable[[], None], float]] = [(partial(self.call, method), 0.01) for method in CALLERS]
         work += [(self.add_job, 0.1)]
         self.rounds = [0] * len(work)
-        self.threads = [threading.Thread(target=self.repeat, args=(i, *it)) for i, it in enumerate(work)]
-
-    def __enter__(self) -> Self:
-        for thread in self.threads:
-            thread.start()
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.ended.set()
-        for thread in self.threads:
-            thread.join()
+        for index, (step, pause) in enumerate(work):
+            self.repeat(partial(self.play_round, index, step), pause)
 
     @property
     def calls(self) -> int:
         return sum(self.rounds[: len(CALLERS)])
 
-    def repeat(self, index: int, step: Callable[[], None], pause: float) -> None:
-        while not self.ended.wait(pause):
-            try:
-                step()
-            except grpc.RpcError as error:
-                self.failures.append(f"{error.code().name}: {error.details()}")
-            self.rounds[index] += 1
+    def play_round(self, index: int, step: Callable[[], None]) -> None:
+        try:
+            step()
+        except grpc.RpcError as error:
+            self.failures.append(f"{error.code().name}: {error.details()}")
+        self.rounds[index] += 1
 
     def call(self, method: str) -> None:
         request = f"call-{next(self.numbers)}"
@@ -101,7 +91,7 @@ class Load:
         job: dict[str, Any] = {"id": job_id, "request": StringValue(value=request).SerializeToString()}
         job |= {"method": "test.Worker/Write", "queue": "once"} if once else {"method": "test.Worker/Read"}
         job["repeatable"] = not once
-        while not self.ended.is_set():
+        while not self.is_over.is_set():
             try:
                 self.ask("AddJobs", jobs=[job])
             except grpc.RpcError as error:

@@ -8,7 +8,10 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
-from lab import PATIENCE, Failure, Lab, last_line, wait_for
+from lab import Lab
+from rig.checks import Failure
+from rig.fleet import PATIENCE, wait_for
+from rig.processes import run, stop
 
 
 def programs() -> Path | None:
@@ -22,7 +25,7 @@ class Postgres:
         folder = programs()
         if not folder:
             raise Failure("PostgreSQL is not installed")
-        address, data = lab.address(), lab.dir / "postgres"
+        address, data = lab.reserve_address(), lab.dir / "postgres"
         self.programs = folder
         self.url = f"postgres://wardkeep@{address}/postgres"
         self.options: dict[str, Any] = {"cwd": data, "env": lab.env}
@@ -36,19 +39,12 @@ class Postgres:
         self.run("initdb", "-D", ".", "-U", "wardkeep", "--auth=trust", "--no-sync", "-E", "UTF8", "--locale=C")
         command = [f"{folder}/postgres", "-D", ".", "-F", "-k", "", "-h", "127.0.0.1", "-p", address.split(":")[1]]
         server = subprocess.Popen(command, stderr=subprocess.DEVNULL, **self.options)
-        lab.cleanup.callback(server.wait)
-        lab.cleanup.callback(server.send_signal, signal.SIGQUIT)
+        lab.callback(stop, server, signal.SIGQUIT)
         ask = [f"{folder}/pg_isready", "-q", "-d", self.url]
-        wait_for("PostgreSQL to start", lambda: subprocess.run(ask, check=False, **self.options).returncode == 0)
+        wait_for("PostgreSQL to start", lambda: run(ask, exits=None, **self.options).returncode == 0)
 
     def run(self, program: str, *args: str, stdin: str = "") -> str:
-        command = [f"{self.programs}/{program}", *args]
-        ended = subprocess.run(
-            command, input=stdin, capture_output=True, text=True, timeout=PATIENCE, check=False, **self.options
-        )
-        if ended.returncode:
-            raise Failure(f"{program} failed: {last_line(ended.stderr)}")
-        return str(ended.stdout)
+        return run([self.programs / program, *args], stdin=stdin, seconds=PATIENCE, **self.options).stdout
 
     def dump(self) -> str:
         lines = self.run("pg_dump", "--no-owner", "-d", self.url).splitlines(keepends=True)

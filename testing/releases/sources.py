@@ -2,14 +2,13 @@
 
 import hashlib
 import re
-import subprocess
 import sys
 import tempfile
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from google.protobuf import descriptor_pb2 as pb
-from lab import Failure, last_line
+from rig.processes import run
 
 
 def descriptors(source: Path) -> bytes:
@@ -18,9 +17,7 @@ def descriptors(source: Path) -> bytes:
     files = sorted(str(file.relative_to(root)) for file in root.rglob("*.proto"))
     with tempfile.NamedTemporaryFile() as out:
         protoc = [sys.executable, "-m", "grpc_tools.protoc", "-I.", f"--descriptor_set_out={out.name}"]
-        ended = subprocess.run([*protoc, *files], cwd=root, capture_output=True, text=True, check=False)
-        if ended.returncode:
-            raise Failure(f"the .proto files do not compile: {last_line(ended.stderr)}")
+        run([*protoc, *files], cwd=root)
         return out.read()
 
 

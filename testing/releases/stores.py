@@ -10,8 +10,9 @@ from pathlib import Path
 
 import deploys
 import fleet
-from lab import Lab, wait_for
+from lab import Lab
 from postgres import Postgres
+from rig.fleet import wait_for
 
 # More than ten years ago, so that everything would have expired if the clock were not set back.
 WRITTEN = datetime(2010, 1, 1, tzinfo=UTC)

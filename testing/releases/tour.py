@@ -12,7 +12,8 @@ from typing import Any
 import deploys
 import fleet
 import web
-from lab import PATIENCE, Lab, wait_for
+from lab import Lab
+from rig.fleet import PATIENCE, wait_for
 
 TOPICS = ("exits", "json", "metrics", "routes")
 
@@ -76,9 +77,9 @@ class Tour:
         self.has_jobs, self.has_proxy = lab.has("job"), lab.has("proxy")
         self.has_deploys = lab.has("deploy")
         self.has_requests = lab.has("requests")
-        self.http, self.proxy_http, self.proxy_web = lab.address(), lab.address(), lab.address()
+        self.http, self.proxy_http, self.proxy_web = lab.reserve_address(), lab.reserve_address(), lab.reserve_address()
         # Values that differ from run to run. Steps name them in braces. Early releases record no request.
-        self.names = {"nowhere": lab.address(), "request": "ffffffff"}
+        self.names = {"nowhere": lab.reserve_address(), "request": "ffffffff"}
 
     def note(self, text: str, format: str = "json") -> set[str]:
         """Notes the fields of documents, and returns their schemas."""
@@ -138,7 +139,7 @@ class Tour:
         if self.has_jobs:
             # With the job that hangs, one of these fills the worker, and the other one waits.
             for name in CALLERS:
-                lab.start(name, f"""call test.Worker/Read '"hang"' --address http://{self.names["n1"]} --timeout 1h""")
+                lab.launch(name, f"""call test.Worker/Read '"hang"' --address http://{self.names["n1"]} --timeout 1h""")
             wait_for("a call that waits", lambda: (lab.wards()["n1/worker"]["calls"] or {}).get("tenants"))
             wait_for("work in progress", lambda: lab.wards()["n1/worker"]["oldest_work_ms"])
         lab.write("n2.toml", lab.read("n2.toml") + '\ngrace = "1s"')
@@ -190,12 +191,12 @@ class Tour:
         with socket.create_server(("127.0.0.1", 0)) as silent:
             self.names["silent"] = f"127.0.0.1:{silent.getsockname()[1]}"
             self.step("node ls --supervisor http://{silent} --timeout 200ms")
-        follower = lab.start("events", "events -f")
+        follower = lab.launch("events", "events -f")
         wait_for("events", lambda: lab.read("events.log"))
         follower.send_signal(signal.SIGINT)
         self.seen["exits"].add(f"`events -f` after SIGINT exits with {follower.wait(PATIENCE)}")
         if lab.has("web"):
-            lab.start("web", f"web -o json --port {lab.address().split(':')[1]}")
+            lab.launch("web", f"web -o json --port {lab.reserve_address().split(':')[1]}")
             printed = wait_for("the link of `web`", lambda: re.search(r"\{[^}]*\}", lab.read("web.log")))[0]
             self.note(printed)
             self.seen["routes"] |= web.login(json.loads(printed)["link"])

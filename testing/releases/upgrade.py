@@ -14,9 +14,11 @@ from pathlib import Path
 import build
 import envelope
 import fleet
-from lab import Failure, Lab, releases, wait_for
-from load import Load
+from lab import Lab, releases
+from load import CallsAndJobs
 from postgres import Postgres
+from rig.checks import Failure
+from rig.fleet import wait_for
 
 NODES = ("n1", "n2", "n3")
 
@@ -86,7 +88,7 @@ class Cluster:
         self.lab.await_wards({f"{node}/plain": "running", "n1/held": "stopped"})
         self.expect_same(before, node, except_on=node)
 
-    def upgrade_supervisor(self, load: Load) -> None:
+    def upgrade_supervisor(self, load: CallsAndJobs) -> None:
         before = self.runs()
         self.lab.stop("supervisor")
         load.await_progress(jobs=False)
@@ -110,7 +112,7 @@ def under_load(release: str, old: Path, new: Path, supervisor_first: bool) -> st
         lab.supervise("--config supervisor.toml --data-dir data")
         cluster.start_nodes()
         lab.await_wards({f"{node}/worker": "running" for node in NODES})
-        with Load(release, lab.supervisor, cluster.start_proxy("old proxy")) as load:
+        with CallsAndJobs(release, lab.supervisor, cluster.start_proxy("old proxy")) as load:
             load.await_progress()
             cluster.install(new)
             if supervisor_first:
@@ -160,7 +162,7 @@ def old_node(old: Path, new: Path) -> str:
 def three_supervisors(old: Path, new: Path) -> str:
     """Replaces supervisors that share a store one by one, the leader last. Afterwards their tables can be published."""
     with Lab(new) as lab:
-        database, addresses = Postgres(lab), {f"s{number}": lab.address() for number in range(3)}
+        database, addresses = Postgres(lab), {f"s{number}": lab.reserve_address() for number in range(3)}
         lab.env["WARDKEEP_SUPERVISOR"] = "http://" + ",".join(addresses.values())
         lab.write("supervisor.toml", f'lease = "10s"\n{SUPERVISOR}')
         line, jobs = f"serve supervisor --http-listen off --config supervisor.toml --store {database.url}", []
@@ -202,8 +204,6 @@ def main() -> int:
     parser.add_argument("binary", type=Path, help="the `wardkeep` to upgrade to")
     parser.add_argument("--old", type=Path, help="the `wardkeep` of the last release [default: build it]")
     args = parser.parse_args()
-    # Otherwise SIGTERM would leave daemons behind.
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
     last = releases()[-1]
     new, old = args.binary.resolve(), args.old.resolve() if args.old else build.binary_of(last)
     cases: dict[str, Callable[[], str]] = {

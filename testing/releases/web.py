@@ -1,11 +1,10 @@
 """What the HTTP ports of the daemons offer: metrics and routes."""
 
-import http.client
 import re
-from contextlib import closing
 from urllib.parse import urlsplit
 
-from lab import PATIENCE
+from rig.fleet import PATIENCE
+from rig.web import fetch
 
 # A server does not list its routes. A release records those of these that it has.
 ROUTES = ["/", "/metrics", "/errors", "/error?name={error}", "/jobs", "/calls", "/show?name=n1/steady"]
@@ -18,11 +17,9 @@ WORDS = {"code", "kind", "malformed", "of", "reason", "state", "to", "verdict"}
 
 def ask(address: str, path: str, headers: dict[str, str] | None = None, body: bytes | None = None) -> tuple[str, str]:
     """Returns the status with the type of the content, and the content."""
-    with closing(http.client.HTTPConnection(address, timeout=PATIENCE)) as connection:
-        connection.request("POST" if body else "GET", path, body, headers or {})
-        response = connection.getresponse()
-        kind = response.getheader("content-type", "").partition(";")[0]
-        return f"{response.status} {kind}".strip(), response.read().decode(errors="replace")
+    reply = fetch(address, "POST" if body else "GET", path, body, headers, seconds=PATIENCE)
+    kind = reply.headers.get("content-type", "").partition(";")[0]
+    return f"{reply.status} {kind}".strip(), reply.body.decode(errors="replace")
 
 
 def metrics(daemon: str, address: str) -> set[str]:
