@@ -5,9 +5,9 @@ import pathlib
 import re
 import sys
 
-from helpers import until
 from project import Project
-from scenario import play, step, variables, write_release
+from rig.checks import step, until
+from scenario import play, variables, write_release
 
 HERE = pathlib.Path(__file__).parent
 IMAGE = "whole-shop"
@@ -15,7 +15,7 @@ IMAGE = "whole-shop"
 
 class Shop(Project):
     SOURCE = HERE / "compose"
-    entrances = (("127.0.0.1", 8000),)
+    entrances = ("127.0.0.1:8000",)
 
     def prepare(self):
         (self.dir / ".env").write_text(f"IMAGE={IMAGE}\n")

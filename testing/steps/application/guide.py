@@ -6,9 +6,10 @@ import glob
 import os
 import re
 
-from helpers import ROOT, until
 from lan import check_says, machines
-from scenario import play, step, variables, write_release
+from rig import ROOT
+from rig.checks import step, until
+from scenario import play, variables, write_release
 
 GUIDE = (ROOT / "docs/guides/application.md").read_text()
 PORT = 8000
@@ -27,7 +28,7 @@ class Project:
     def __init__(self, fleet):
         self.fleet = fleet
         self.first = fleet[0]
-        self.entrances = [(machine.address, PORT) for machine in fleet]
+        self.entrances = [f"{machine.address}:{PORT}" for machine in fleet]
 
     def log(self):
         return self.first.log()[-4000:]

@@ -1,25 +1,20 @@
 """What happens to a Django site with Celery, wherever it runs. A project offers the methods that `play` calls."""
 
 import collections
-import contextlib
-import http.client
 import itertools
 import json
 import pathlib
 import random
 import shutil
-import threading
 import time
 
-from helpers import until
+from rig import web
+from rig.checks import step, until
+from rig.load import Load
 
 SITE = pathlib.Path(__file__).with_name("site")
 FIRST_EVENT_TABLE = "CREATE TABLE event (id serial, kind text, name text, process text, release int, added_in_1 int)"
 LONGEST_TASK_SECONDS = 60
-
-
-def step(text):
-    print(f"{time.strftime('%T')} {text}", flush=True)
 
 
 def write_release(folder, number, worker_fails=False):
@@ -49,32 +44,24 @@ def variables(database, broker, user):
 
 
 def ask(address, verb, path, body=None):
-    """Returns the status or the name of the failure, and the body."""
-    with contextlib.closing(http.client.HTTPConnection(*address, timeout=60)) as connection:
-        try:
-            connection.request(verb, path, body)
-            reply = connection.getresponse()
-            return reply.status, reply.read()
-        except (OSError, http.client.HTTPException) as error:
-            return type(error).__name__, b""
+    return web.ask(address, verb, path, body, seconds=60)
 
 
-class Visitors(contextlib.AbstractContextManager):
+class Visitors(Load):
     """They read about 15 pages a second, and order a task every two seconds."""
 
     def __init__(self, entrances):
+        super().__init__()
         self.entrances = entrances
         self.failures = []
         self.requests = 0
         self.ordered = []
         self.names = itertools.count()
-        self.has_ended = threading.Event()
-        self.threads = [threading.Thread(target=it) for it in (self.read, self.keep_ordering)]
-        for thread in self.threads:
-            thread.start()
+        self.repeat(lambda: self.send("GET", "/"), 0.05)
+        self.repeat(lambda: self.order(random.choice([0, 0, 0, 1, 3])), 2)
 
     def send(self, verb, path):
-        status, _ = ask(random.choice(self.entrances), verb, path)
+        status = ask(random.choice(self.entrances), verb, path).status
         self.requests += 1
         if status != 200:
             self.failures.append(f"{time.strftime('%T')} {verb} {path}: {status}")
@@ -86,22 +73,9 @@ class Visitors(contextlib.AbstractContextManager):
             self.ordered.append(name)
         return name
 
-    def read(self):
-        while not self.has_ended.wait(0.05):
-            self.send("GET", "/")
-
-    def keep_ordering(self):
-        while not self.has_ended.wait(2):
-            self.order(random.choice([0, 0, 0, 1, 3]))
-
-    def __exit__(self, *_):
-        self.has_ended.set()
-        for thread in self.threads:
-            thread.join()
-
 
 def query(project, sql):
-    status, body = ask(project.entrances[0], "POST", "/query", sql)
+    status, body, _ = ask(project.entrances[0], "POST", "/query", sql)
     assert status == 200, (sql, status)
     return json.loads(body)["rows"]
 
@@ -166,7 +140,7 @@ def check_tasks(project, visitors):
 def play(project, deploys):
     last = deploys + 1
     for entrance in project.entrances:
-        until(lambda entrance=entrance: ask(entrance, "GET", "/")[0] == 200, project.log, 120, 1)
+        until(lambda entrance=entrance: ask(entrance, "GET", "/").status == 200, project.log, 120, 1)
     check_all_run(project, 1)
 
     with Visitors(project.entrances) as visitors:
@@ -179,7 +153,7 @@ def play(project, deploys):
         step("restart")
         during_long_task(project, visitors)
         project.restart()
-        until(lambda: ask(project.entrances[0], "GET", "/")[0] == 200, project.log, 120, 1)
+        until(lambda: ask(project.entrances[0], "GET", "/").status == 200, project.log, 120, 1)
         check_all_run(project, last)
     check_tasks(project, visitors)
     in_restart = len(visitors.failures)

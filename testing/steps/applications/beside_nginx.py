@@ -8,22 +8,20 @@ Behind wardkeep no step may fail. Only the restart may log a user out, once, bec
 """
 
 import collections
-import concurrent.futures
 import contextlib
 import os
 import pathlib
 import re
 import shlex
 import shutil
-import subprocess
 import sys
-import tempfile
-import threading
 import time
 
 import users
 from fronts import Nginx, Wardkeep
-from helpers import ROOT, until
+from rig import ROOT
+from rig.checks import until
+from rig.load import Load
 
 HERE = pathlib.Path(__file__).resolve().parent
 
@@ -47,9 +45,9 @@ def lines():
     return found
 
 
-def prepare(program, folder, env):
-    shutil.copytree(HERE / "site", folder, dirs_exist_ok=True)
-    shutil.copy(ROOT / "testing/interop/python/one_thread.py", folder / "server.py")
+def prepare(program, front):
+    shutil.copytree(HERE / "site", front.dir, dirs_exist_ok=True)
+    shutil.copy(ROOT / "testing/interop/python/one_thread.py", front.dir / "server.py")
     if program == "Gitea":
         user = [
             "admin",
@@ -63,18 +61,17 @@ def prepare(program, folder, env):
             "a@example.com",
         ]
         for command in (["migrate"], [*user, "--must-change-password=false"]):
-            subprocess.run(["gitea", "-c", "app.ini", *command], cwd=folder, env=env, check=True, capture_output=True)
+            front.execute("gitea", "-c", "app.ini", *command)
 
 
 def play(program, front):
     """Returns the outcomes of each user's steps before the restart, and from then on."""
     behave, count, steps = USERS[program]
     phases = [[[] for _ in range(count)]]
-    is_over = threading.Event()
 
     def use(user):
         with contextlib.closing(behave(front.address, f"user{user}")) as outcomes:
-            while not is_over.wait(0.05):
+            while not load.is_over.wait(0.05):
                 outcome = next(outcomes)
                 phases[-1][user].append(outcome)
 
@@ -82,41 +79,34 @@ def play(program, front):
         before = [len(outcomes) for outcomes in phases[-1]]
 
         def have_stepped():
-            for user in filter(concurrent.futures.Future.done, running):
-                user.result()
+            load.check_callers()
             return all(len(outcomes) >= done + steps for outcomes, done in zip(phases[-1], before, strict=True))
 
         until(have_stepped, "the users", 240)
 
-    with concurrent.futures.ThreadPoolExecutor(count) as pool:
-        running = [pool.submit(use, user) for user in range(count)]
-        try:
-            wait_for_steps()
-            phases.append([[] for _ in range(count)])
-            front.restart()
-            wait_for_steps()
-        finally:
-            is_over.set()
+    load = Load()
+    try:
+        for user in range(count):
+            load.add(use, user)
+        wait_for_steps()
+        phases.append([[] for _ in range(count)])
+        front.restart()
+        wait_for_steps()
+    finally:
+        load.end()
     return phases
 
 
 def run(program, line, kind):
-    with tempfile.TemporaryDirectory(prefix="application-") as name:
-        folder = pathlib.Path(name)
-        programs = [os.path.dirname(os.path.abspath(sys.argv[1])), os.path.dirname(sys.executable), os.environ["PATH"]]
-        env = os.environ | dict.fromkeys(["HOME", "WARDKEEP_TLS_DIR", "GITEA_WORK_DIR"], name)
-        env |= {"PATH": os.pathsep.join(programs), "STREAMLIT_BROWSER_GATHER_USAGE_STATS": "false"}
-        env |= {"STREAMLIT_SERVER_ADDRESS": "127.0.0.1"}
-        env.pop("WARDKEEP_SUPERVISOR", None)
-        prepare(program, folder, env)
-        with kind(shlex.split(line), folder, env) as front:
-            try:
-                front.open()
-                begun = time.monotonic()
-                calm, restart = play(program, front)
-            except BaseException:
-                print((folder / "log").read_text()[-4000:], file=sys.stderr)
-                raise
+    with kind(shlex.split(line), os.path.abspath(sys.argv[1])) as front:
+        prepare(program, front)
+        try:
+            front.open()
+            begun = time.monotonic()
+            calm, restart = play(program, front)
+        except BaseException:
+            print(front.read("log")[-4000:], file=sys.stderr)
+            raise
     totals = [dict(collections.Counter(it for user in phase for it in user)) for phase in (calm, restart)]
     took = time.monotonic() - begun
     print(f"{program}, {kind.__name__}: calm {totals[0]}, restart {totals[1]}, {took:.0f} s", flush=True)

@@ -3,11 +3,13 @@
 import contextlib
 import os
 import re
-import signal
 import socket
-import subprocess
+import sys
 
-from helpers import until
+from rig.checks import until
+from rig.ports import free_port
+from rig.processes import spawn, stop
+from rig.sandbox import Sandbox
 from users import browser
 
 NGINX = """daemon off; master_process off; pid nginx.pid; error_log stderr crit; events {{}}
@@ -25,64 +27,50 @@ http {{
 }}"""
 
 
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        return free.getsockname()[1]
-
-
-class Front(contextlib.ExitStack):
+class Front(Sandbox):
     """`words` are those of a line that begins with `wardkeep up`."""
 
-    def __init__(self, words, folder, env):
-        super().__init__()
-        self.words, self.folder, self.env = words, folder, env
+    def __init__(self, words, wardkeep):
+        super().__init__("application-")
+        programs = [os.path.dirname(wardkeep), os.path.dirname(sys.executable), os.environ["PATH"]]
+        self.env |= {"PATH": os.pathsep.join(programs), "HOME": str(self.dir), "GITEA_WORK_DIR": str(self.dir)}
+        self.env |= {"STREAMLIT_BROWSER_GATHER_USAGE_STATS": "false", "STREAMLIT_SERVER_ADDRESS": "127.0.0.1"}
+
+        self.words = words
         self.flags, self.command = words[: words.index("--")], words[words.index("--") + 1 :]
         self.copies = int(words[words.index("--copies") + 1]) if "--copies" in self.flags else 1
-        self.address = f"127.0.0.1:{free_port()}"
+        self.address = self.reserve_address()
 
     def start(self, command, **env):
-        log = self.enter_context((self.folder / "log").open("a"))
-        process = subprocess.Popen(
-            command, cwd=self.folder, env=self.env | env, stdout=log, stderr=log, process_group=0
-        )
-        self.callback(self.stop, process)
+        process = spawn(command, self.dir / "log", cwd=self.dir, env=self.env | env, process_group=0)
+        self.callback(self.end, process)
         return process
 
-    @staticmethod
-    def stop(process):
-        if process.poll() is None:
-            os.killpg(process.pid, signal.SIGTERM)
-            try:
-                process.wait(40)
-            except subprocess.TimeoutExpired:
-                os.killpg(process.pid, signal.SIGKILL)
-                process.wait()
+    def end(self, process):
+        stop(process, seconds=40, group=True)
 
 
 class Wardkeep(Front):
     def open(self):
         self.start(self.words, WARDKEEP_LISTEN=self.address)
-        until(lambda: re.search(r"^app is ready", (self.folder / "log").read_text(), re.MULTILINE), "all copies")
+        until(lambda: re.search(r"^app is ready", self.read("log"), re.MULTILINE), "all copies")
 
     def restart(self):
-        for command in (["ward", "restart", "app", "-y"], ["status"]):
-            ended = subprocess.run(
-                ["wardkeep", *command], cwd=self.folder, env=self.env, capture_output=True, text=True, check=False
-            )
-            assert ended.returncode == 0, ended.stdout + ended.stderr
+        self.execute("wardkeep", "ward", "restart", "app", "-y")
+        self.execute("wardkeep", "status")
 
 
 class Nginx(Front):
     def open(self):
         self.is_http = "http" in self.flags
-        self.places = [free_port() if self.is_http else self.folder / f"{copy}.sock" for copy in range(self.copies)]
-        self.processes = [self.start_copy(place) for place in self.places]
+        self.places = [free_port() if self.is_http else self.dir / f"{copy}.sock" for copy in range(self.copies)]
+        self.servers = [self.start_copy(place) for place in self.places]
         for place in self.places:
             until(lambda place=place: self.answers(place), "a copy")
 
         is_sticky = "--sticky" in self.flags or "--affinity" in self.flags
         host = "127.0.0.1:" if self.is_http else "unix:"
-        (self.folder / "nginx.conf").write_text(
+        (self.dir / "nginx.conf").write_text(
             NGINX.format(
                 balance="hash $http_user_agent consistent" if is_sticky else "least_conn",
                 servers=" ".join(f"server {host}{place} max_fails=0;" for place in self.places),
@@ -90,8 +78,8 @@ class Nginx(Front):
                 way="proxy_pass http" if self.is_http else "grpc_pass grpc",
             )
         )
-        self.start(["/usr/sbin/nginx", "-p", self.folder, "-c", "nginx.conf"])
-        until((self.folder / "nginx.pid").exists, "nginx")
+        self.start(["/usr/sbin/nginx", "-p", self.dir, "-c", "nginx.conf"])
+        until((self.dir / "nginx.pid").exists, "nginx")
 
     def start_copy(self, place):
         command = [word.replace("{port}", str(place)).replace("{socket}", str(place)) for word in self.command]
@@ -111,6 +99,6 @@ class Nginx(Front):
     def restart(self):
         """One copy at a time, as a careful script around systemd would."""
         for copy, place in enumerate(self.places):
-            self.stop(self.processes[copy])
-            self.processes[copy] = self.start_copy(place)
+            self.end(self.servers[copy])
+            self.servers[copy] = self.start_copy(place)
             until(lambda place=place: self.answers(place), "a new copy")

@@ -13,9 +13,9 @@ import subprocess
 import sys
 import tempfile
 
-from helpers import ROOT
 from PIL import Image, ImageChops
 from playwright.sync_api import expect, sync_playwright
+from rig import ROOT
 
 PICTURES = ROOT / "docs/pictures"
 WARDKEEP = os.path.abspath(sys.argv[1])

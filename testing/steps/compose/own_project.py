@@ -10,17 +10,18 @@ import os
 import pathlib
 import re
 import shutil
-import subprocess
 import sys
 import tempfile
-import threading
 import time
 import urllib.request
 from collections.abc import Callable, Iterator
 from typing import Any
 
 import grpc
-from helpers import ROOT, until
+from rig import ROOT
+from rig.checks import until
+from rig.load import Load
+from rig.processes import run
 
 EXAMPLE = ROOT / "examples/own-project"
 GUIDE = (ROOT / "docs/guides/compose.md").read_text().split("\n## Your own project\n")[1].split("\n## ")[0]
@@ -36,10 +37,7 @@ calls: list[tuple[float, str]] = []
 def shell(script: str, check: bool = True) -> str:
     # There is no terminal here.
     script = script.replace("docker compose exec ", "docker compose exec -T ").replace("docker compose", COMPOSE)
-    ran = subprocess.run(["bash", "-ec", script], cwd=WORK, capture_output=True, text=True, timeout=300, check=False)
-    if check and ran.returncode:
-        sys.exit(f"{script}\nhas failed:\n{ran.stdout}{ran.stderr}")
-    return ran.stdout
+    return run(["bash", "-ec", script], exits=0 if check else None, seconds=300, cwd=WORK).stdout
 
 
 def follow(words: str, check: bool = True) -> str:
@@ -105,18 +103,10 @@ def load() -> Iterator[None]:
         begun = time.monotonic()
         get.future(protos.Note(id=1), timeout=5).add_done_callback(lambda done: check(done, begun))
 
-    def keep_calling(get: Any) -> None:
-        while not stop.wait(0.05):
-            call(get)
-
-    with grpc.insecure_channel("127.0.0.1:50051") as channel:
-        stop, caller = threading.Event(), threading.Thread(target=keep_calling, args=[services.NotesStub(channel).Get])
-        caller.start()
-        try:
-            yield
-        finally:
-            stop.set()
-            caller.join()
+    with grpc.insecure_channel("127.0.0.1:50051") as channel, Load() as callers:
+        get = services.NotesStub(channel).Get
+        callers.repeat(lambda: call(get), 0.05)
+        yield
 
 
 @contextlib.contextmanager

@@ -17,10 +17,11 @@ import shutil
 import signal
 import socket
 import subprocess
-import tempfile
 from pathlib import Path
 
-from helpers import until
+from rig.checks import until
+from rig.processes import run, stop
+from rig.sandbox import Sandbox
 
 ROUNDS = 8
 REQUESTS = 250
@@ -47,23 +48,13 @@ SERVE = {
 }
 
 
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return listener.getsockname()[1]
+class Lab(Sandbox):
+    def __init__(self) -> None:
+        super().__init__()
+        self.env["HOME"] = str(self.dir)
 
-
-@contextlib.contextmanager
-def running(folder: Path, command: list[str], **variables: str):
-    own = {name: value for name, value in os.environ.items() if not name.startswith("WARDKEEP_") or "_CI_" in name}
-    env = own | {"HOME": str(folder), "WARDKEEP_TLS_DIR": str(folder / "tls")} | variables
-    with (
-        open(folder / "log", "a") as log,
-        subprocess.Popen(command, cwd=folder, env=env, stdout=log, stderr=log) as process,
-    ):
-        try:
-            yield process
-        finally:
-            process.send_signal(signal.SIGINT)
+    def end(self, process: subprocess.Popen[bytes]) -> None:
+        stop(process, signal.SIGINT)
 
 
 def ask_http(port: int, times: int) -> None:
@@ -85,42 +76,41 @@ def ask_grpc(port: int, times: int, folder: Path) -> None:
         *headers,
         f"http://127.0.0.1:{port}/demo.Work/Get",
     ]
-    said = subprocess.run(command, capture_output=True, text=True, timeout=300, check=False).stdout
+    said = run(command, exits=None, seconds=300).stdout
     if f"({times * len(MESSAGE)}) data" not in said:
         raise OSError(said)
 
 
-def arguments(way: str, protocol: str, port: int, folder: Path, servers: contextlib.ExitStack) -> list[str]:
+def arguments(way: str, protocol: str, port: int, lab: Lab) -> list[str]:
     """Those of wardkeep. Starts the servers that it does not start itself."""
-    (folder / "message").write_bytes(MESSAGE)
-    (folder / "demo.proto").write_text(PROTO)
-    (folder / "nginx.conf").write_text(NGINX % SERVERS[protocol])
+    (lab.dir / "message").write_bytes(MESSAGE)
+    lab.write("demo.proto", PROTO)
+    lab.write("nginx.conf", NGINX % SERVERS[protocol])
     server = ["sh", "-c", "sed s/PORT/$PORT/g nginx.conf >$PORT.conf; exec nginx -p . -e stderr -c $PORT.conf"]
     if way == "up":
-        (folder / "up.toml").write_text(
+        lab.write(
+            "up.toml",
             f'[[ward]]\nname = "app"\ncommand = {json.dumps(server)}\ncopies = {COPIES}\n{SERVE[protocol]}\n'
-            f'[supervisor]\nlisten = "127.0.0.1:{free_port()}"\nhttp_listen = "127.0.0.1:{free_port()}"\n'
-            f'[proxy]\nlisten = "127.0.0.1:{port}"\n'
+            f'[supervisor]\nlisten = "{lab.reserve_address()}"\nhttp_listen = "{lab.reserve_address()}"\n'
+            f'[proxy]\nlisten = "127.0.0.1:{port}"\n',
         )
         return ["up", "--config", "up.toml"]
 
-    members = [free_port() for _ in range(COPIES)]
+    members = [lab.reserve_port() for _ in range(COPIES)]
     for member in members:
-        servers.enter_context(running(folder, server, PORT=str(member)))
+        lab.spawn(*server, PORT=str(member))
     kind = "--protocol=http" if protocol == "HTTP" else "--safe=*/Get"
     return ["proxy", f"--listen=127.0.0.1:{port}", kind, *(f"--member=127.0.0.1:{member}" for member in members)]
 
 
 def count(wardkeep: str, way: str, protocol: str, keep: Path | None) -> int:
-    with tempfile.TemporaryDirectory() as name, contextlib.ExitStack() as processes:
-        folder = Path(name)
-        port = free_port()
+    with Lab() as lab:
+        port = lab.reserve_port()
         callgrind = ["valgrind", "--tool=callgrind", "--separate-threads=yes", "--callgrind-out-file=counted"]
-        command = [*callgrind, wardkeep, *arguments(way, protocol, port, folder, processes)]
-        counted = processes.enter_context(running(folder, command))
+        counted = lab.spawn(*callgrind, wardkeep, *arguments(way, protocol, port, lab))
 
         def ask(times: int) -> None:
-            ask_http(port, times) if protocol == "HTTP" else ask_grpc(port, times, folder)
+            ask_http(port, times) if protocol == "HTTP" else ask_grpc(port, times, lab.dir)
 
         def answers() -> bool:
             with contextlib.suppress(OSError):
@@ -129,7 +119,7 @@ def count(wardkeep: str, way: str, protocol: str, keep: Path | None) -> int:
             return False
 
         def tell_callgrind(order: str) -> None:
-            subprocess.run(["callgrind_control", order, str(counted.pid)], check=True, capture_output=True)
+            run(["callgrind_control", order, str(counted.pid)])
 
         until(answers, f"{way} answers under callgrind")
         ask(ROUNDS * REQUESTS)
@@ -139,7 +129,7 @@ def count(wardkeep: str, way: str, protocol: str, keep: Path | None) -> int:
             tell_callgrind("--dump")
 
         serving = [
-            {thread: text for thread in folder.glob(f"counted.{number}-*") if SERVES in (text := thread.read_text())}
+            {thread: text for thread in lab.dir.glob(f"counted.{number}-*") if SERVES in (text := thread.read_text())}
             for number in range(1, ROUNDS + 1)
         ]
         assert all(serving), "no thread has served requests"

@@ -7,7 +7,7 @@ import time
 from typing import Any
 
 from fleet import NODES, Fleet, program
-from helpers import until
+from rig.checks import until
 
 # What the release does, its file `flaw`, and the most calls that it may harm.
 BAD = [

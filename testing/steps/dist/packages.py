@@ -11,14 +11,14 @@ import contextlib
 import json
 import pathlib
 import shutil
-import subprocess
 import sys
 import tarfile
 import tempfile
 import time
 import zipfile
 
-from helpers import until
+from rig import processes
+from rig.checks import until
 
 DIST = pathlib.Path(sys.argv[1]).resolve()
 CLEAN = "wardkeep-clean-debian"
@@ -32,13 +32,11 @@ INSTALL = {
 
 
 def run(*command, **options):
-    done = subprocess.run(command, check=False, capture_output=True, text=True, **options)
-    assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
-    return done.stdout.strip()
+    return processes.run(command, **options).stdout.strip()
 
 
 def succeeds(*command):
-    return subprocess.run(command, check=False, capture_output=True).returncode == 0
+    return processes.run(command, exits=None).returncode == 0
 
 
 def one(pattern):
@@ -109,7 +107,7 @@ def check_image(tag):
         "docker", "run", "--rm", "--network", "none", tag, "proxy", "--member", "127.0.0.1:1", "--member-tls", "--check"
     )
     dockerfile = f"FROM {CLEAN}\nCOPY --from={tag} /wardkeep /usr/local/bin/\n"
-    built = run("docker", "build", "--quiet", "-", input=dockerfile)
+    built = run("docker", "build", "--quiet", "-", stdin=dockerfile)
     with container(image=built) as inside:
         print(f"image: {took}; {serves(inside)} serves", flush=True)
     run("docker", "rmi", built)

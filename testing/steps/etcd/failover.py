@@ -7,38 +7,21 @@ Each of three members is killed once and frozen once. Then puts and gets have to
 get every later event, and each lease has to live on.
 """
 
-import contextlib
-import os
 import pathlib
 import signal
-import socket
 import subprocess
 import sys
-import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 
-from helpers import until
+from rig.checks import until
+from rig.fleet import Fleet
+from rig.processes import stop
 
 PATIENCE = 30
 CLIENTS = 3
 # etcdctl renews a lease after a third of this time, and the proxy ends a frozen stream after about 10 s.
 LEASE_SECONDS = 30
-
-
-def free_address() -> str:
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        return f"127.0.0.1:{listener.getsockname()[1]}"
-
-
-@contextlib.contextmanager
-def running(command: list[str], log: pathlib.Path) -> Iterator[subprocess.Popen[bytes]]:
-    with log.open("ab") as out, subprocess.Popen(command, stdout=out, stderr=out) as process:
-        try:
-            yield process
-        finally:
-            process.kill()
 
 
 def seconds_until(holds: Callable[[], bool], what: str) -> float:
@@ -47,30 +30,35 @@ def seconds_until(holds: Callable[[], bool], what: str) -> float:
     return time.monotonic() - begun
 
 
-class Cluster:
-    def __init__(self, stack: contextlib.ExitStack, folder: pathlib.Path, wardkeep: str) -> None:
-        self.stack, self.folder, self.proxy = stack, folder, free_address()
-        self.clients, self.peers = ([free_address() for _ in range(3)] for _ in range(2))
-        self.members = [self.start(number) for number in range(3)]
-        members = [f"--member={address}" for address in self.clients]
-        self.run("proxy", [wardkeep, "proxy", "--listen", self.proxy, *members])
+class Cluster(Fleet):
+    command_seconds = PATIENCE
 
-    def run(self, name: str, command: list[str]) -> subprocess.Popen[bytes]:
-        return self.stack.enter_context(running(command, self.folder / f"{name}.log"))
+    def begin(self) -> None:
+        self.env["ETCDCTL_API"] = "3"
+        self.proxy = self.reserve_address()
+        self.clients = [self.reserve_address() for _ in range(3)]
+        self.peers = [self.reserve_address() for _ in range(3)]
+        self.members = [self.start(number) for number in range(3)]
+        members = " ".join(f"--member={address}" for address in self.clients)
+        self.launch("proxy", f"proxy --listen {self.proxy} {members}")
+
+    def end(self, process: subprocess.Popen[bytes]) -> None:
+        """A frozen member would not take another signal."""
+        stop(process, signal.SIGKILL)
 
     def start(self, number: int) -> subprocess.Popen[bytes]:
         client, peer = f"http://{self.clients[number]}", f"http://{self.peers[number]}"
         everyone = ",".join(f"m{index}=http://{address}" for index, address in enumerate(self.peers))
-        command = ["etcd", f"--name=m{number}", f"--data-dir={self.folder}/m{number}", f"--initial-cluster={everyone}"]
+        command = ["etcd", f"--name=m{number}", f"--data-dir={self.dir}/m{number}", f"--initial-cluster={everyone}"]
         command += [f"--listen-client-urls={client}", f"--advertise-client-urls={client}"]
-        return self.run(f"m{number}", [*command, f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"])
+        command += [f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"]
+        return self.spawn(*command, log=f"m{number}.log")
 
     def etcdctl(self, *args: str, address: str | None = None) -> list[str]:
         return ["etcdctl", f"--endpoints={address or self.proxy}", "--command-timeout=2s", *args]
 
     def ask(self, *args: str, address: str | None = None) -> str:
-        command = self.etcdctl(*args, address=address)
-        return subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE, check=False).stdout.strip()
+        return self.execute(*self.etcdctl(*args, address=address), exits=None).stdout.strip()
 
     def works(self, value: str) -> bool:
         """Often enough in a row to reach every member that gets calls."""
@@ -83,7 +71,7 @@ class Cluster:
 
 def check(cluster: Cluster, fault: str, leases: list[str]) -> None:
     calls = seconds_until(lambda: cluster.works(fault), f"{fault}: put and get")
-    logs = [cluster.folder / f"watch{number}.log" for number in range(CLIENTS)]
+    logs = [cluster.dir / f"watch{number}.log" for number in range(CLIENTS)]
     watches = seconds_until(lambda: all(fault in log.read_text() for log in logs), f"{fault}: watches")
     alive = cluster.ask("lease", "list").split()
     if not all(lease in alive for lease in leases):
@@ -97,15 +85,14 @@ def show_logs(folder: pathlib.Path) -> None:
 
 
 def main() -> None:
-    os.environ["ETCDCTL_API"] = "3"
-    with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:
-        stack.push(lambda failure, *_: show_logs(pathlib.Path(folder)) if failure else None)
-        cluster = Cluster(stack, pathlib.Path(folder), sys.argv[1])
+    with Cluster(sys.argv[1]) as cluster:
+        cluster.push(lambda failure, *_: show_logs(cluster.dir) if failure else None)
+        cluster.begin()
         until(lambda: cluster.is_whole() and cluster.works("start"), "the start", PATIENCE, 0.1)
         leases = [cluster.ask("lease", "grant", str(LEASE_SECONDS)).split()[1] for _ in range(CLIENTS)]
         for number, lease in enumerate(leases):
-            cluster.run(f"watch{number}", cluster.etcdctl("watch", "key", "--rev=1"))
-            cluster.run(f"lease{number}", cluster.etcdctl("lease", "keep-alive", lease))
+            cluster.spawn(*cluster.etcdctl("watch", "key", "--rev=1"), log=f"watch{number}.log")
+            cluster.spawn(*cluster.etcdctl("lease", "keep-alive", lease), log=f"lease{number}.log")
         check(cluster, "no fault", leases)
         for number in range(3):
             cluster.members[number].send_signal(signal.SIGSTOP)

@@ -46,7 +46,7 @@ def in_lanes(play, lanes):
 def good_releases(site):
     """Puts each release into the files, and yields its name. The first is the one to begin with."""
     if site.application == "shop":
-        site.write(SHOP)
+        site.install(SHOP)
         yield ""
         for edit in GOOD:
             site.edit(edit, site.source)
@@ -61,10 +61,10 @@ def play_good(application, rate):
     with Site(given.wardkeep, application) as site:
         releases = good_releases(site)
         next(releases)
-        site.up("accept_changes = ['text']")
+        site.start("accept_changes = ['text']")
         site.visit(rate)
         for name in releases:
-            deploy = deploys[name] = site.run("deploy", "app")
+            deploy = deploys[name] = site.type("deploy", "app")
             note(
                 f"{name}, {rate}/s {site.failed}", deploy, deploy.code == 0 and deploy.answers <= 1 and not site.failed
             )
@@ -104,17 +104,17 @@ def good():
 def play_broken(rate, flags):
     cells = {}
     with Site(given.wardkeep, "shop") as site:
-        site.write(SHOP)
-        site.up()
+        site.install(SHOP)
+        site.start()
         site.visit(rate)
         for edit in BROKEN:
             site.edit(edit, SHOP.replace("ThreadingHTTPServer.request", SPY) if edit.only_for else SHOP)
-            deploy = site.run("deploy", "app", "-y", "--watch=0s", *flags.split())
+            deploy = site.type("deploy", "app", "-y", "--watch=0s", *flags.split())
             is_untried = deploy.code == 0 and not was_tried(site, edit, deploy)
             note(f"{edit.what}, {rate}/s {flags}", deploy, deploy.code in (1, 8) or is_untried)
             cells[edit.what] = "not tried" if is_untried else f"{deploy.seconds:.0f} s" if deploy.code else "**passed**"
             if deploy.code == 0:
-                assert site.run("deploy", "app", "-y", "--undo").code == 0
+                assert site.type("deploy", "app", "-y", "--undo").code == 0
     return cells
 
 
@@ -144,7 +144,7 @@ def browser():
         for number in range(10):
             source = SHOP.replace("black", f"#00{number}")
             site.edit(Edit("", "'ready'", f"'ready' // {number}"), source)
-            deploy = site.run("deploy", "app", "-y")
+            deploy = site.type("deploy", "app", "-y")
             note(f"new assets {number}", deploy, deploy.code == 0)
 
     with (
@@ -153,8 +153,8 @@ def browser():
         playwright.chromium.launch(executable_path=shutil.which("chromium")) as chromium,
         concurrent.futures.ThreadPoolExecutor() as pool,
     ):
-        site.write(SHOP)
-        site.up()
+        site.install(SHOP)
+        site.start()
         page, replies, views = chromium.new_page(), [], 0
         page.on("response", lambda reply: replies.append((reply.url, reply.status)))
         page.on("requestfailed", lambda request: replies.append((request.url, request.failure)))

@@ -10,12 +10,12 @@ import itertools
 import os
 import signal
 import sys
-import threading
 import time
-from pathlib import Path
 
 from fronts import COPIES, Nginx, Site, Up, ask
-from helpers import until
+from rig.checks import until
+from rig.load import Load
+from rig.processes import is_alive
 
 # Apache-2.0. Converted to ONNX by Xenova, from sentence-transformers/all-MiniLM-L6-v2.
 MODEL = "Xenova/all-MiniLM-L6-v2"
@@ -35,10 +35,6 @@ class Outcome:
     # Workers that served before, and have ended though nothing was wrong with them.
     bystanders: int
     limit: int
-
-
-def lives(pid: int) -> bool:
-    return Path(f"/proc/{pid}/exe").exists()
 
 
 def workers(site: Site) -> set[int]:
@@ -65,35 +61,28 @@ def cause(event: str, site: Up | Nginx, healthy: set[int]) -> None:
     time.sleep(TROUBLE_SECONDS)
 
 
-def play(site: Up | Nginx, wardkeep: str, event: str, percent: int, limit: int | None) -> Outcome:
-    try:
-        site.start(wardkeep)
+def play(site: Up | Nginx, event: str, percent: int, limit: int | None) -> Outcome:
+    with site:
+        site.start()
         healthy = workers(site)
         limit = limit or site.cgroup.used() * 100 // percent
         site.cgroup.limit_memory(limit)
 
-        is_over = threading.Event()
         replies = []
-        with concurrent.futures.ThreadPoolExecutor(100) as callers:
+        with concurrent.futures.ThreadPoolExecutor(100) as callers, Load() as load:
 
             def visit() -> None:
                 for method in itertools.cycle(["GET", "POST"]):
                     replies.append(callers.submit(ask, site.port, method, "/"))
-                    if is_over.wait(1 / REQUESTS_A_SECOND):
+                    if load.is_over.wait(1 / REQUESTS_A_SECOND):
                         return
 
-            visits = callers.submit(visit)
-            try:
-                time.sleep(3)
-                cause(event, site, healthy)
-            finally:
-                is_over.set()
-                visits.result()
+            load.add(visit)
+            time.sleep(3)
+            cause(event, site, healthy)
 
         lost = sum(reply.result() is None for reply in replies)
-        return Outcome(len(replies), lost, site.cgroup.kills(), sum(not lives(pid) for pid in healthy), limit)
-    finally:
-        site.close()
+        return Outcome(len(replies), lost, site.cgroup.kills(), sum(not is_alive(pid) for pid in healthy), limit)
 
 
 def variables_of(server: str) -> dict[str, str]:
@@ -105,13 +94,13 @@ def variables_of(server: str) -> dict[str, str]:
 
 
 def main() -> None:
-    wardkeep = str(Path(sys.argv[1]).resolve())
+    wardkeep = sys.argv[1]
     variables = {server: variables_of(server) for server in sys.argv[2:] or ["gunicorn", "model"]}
 
     def compare(row: tuple[str, int, str]) -> tuple[Outcome, Outcome]:
         server, percent, event = row
-        ours = play(Up(variables[server], PROCESSORS), wardkeep, event, percent, None)
-        return ours, play(Nginx(variables[server], PROCESSORS), wardkeep, event, percent, ours.limit)
+        ours = play(Up(wardkeep, variables[server], PROCESSORS), event, percent, None)
+        return ours, play(Nginx(wardkeep, variables[server], PROCESSORS), event, percent, ours.limit)
 
     print("| server | memory | event | lost: wardkeep | lost: nginx | OOM kills: wardkeep | OOM kills: nginx |")
     print("|---|---|---|--:|--:|--:|--:|")

@@ -14,7 +14,8 @@ import sys
 import tempfile
 from pathlib import Path
 
-from helpers import ROOT, until
+from rig import ROOT, processes
+from rig.checks import until
 
 BOOT = """
 set -e
@@ -74,9 +75,7 @@ def machine():
             def run(script):
                 words = ["nsenter", "--all", "--target", pid, "sh", "-c", script]
                 env = {"PATH": "/usr/bin:/bin", "HOME": "/srv"}
-                return subprocess.run(
-                    words, capture_output=True, text=True, timeout=120, env=env, check=False
-                ).stdout.strip()
+                return processes.run(words, exits=None, seconds=120, env=env).stdout.strip()
 
             yield run
         finally:

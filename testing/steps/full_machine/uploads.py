@@ -8,14 +8,14 @@ import asyncio
 import collections
 import contextlib
 import os
-import re
 import resource
 import sys
 import time
 from pathlib import Path
 
 from fronts import Up, ask
-from helpers import until
+from rig.checks import until
+from rig.processes import memory_kib
 
 UPLOADS = 1_000
 LENGTH = 10_000_000
@@ -29,15 +29,15 @@ MAX_MEMORY_EACH = 256 << 10
 
 def spooled(site):
     size = 0
-    for file in Path(f"/proc/{site.up.pid}/fd").iterdir():
+    for file in Path(f"/proc/{site.pid}/fd").iterdir():
         with contextlib.suppress(OSError):
-            if os.readlink(file).startswith(str(site.folder / "tmp")) and file.stat().st_nlink == 0:
+            if os.readlink(file).startswith(str(site.dir / "tmp")) and file.stat().st_nlink == 0:
                 size += file.stat().st_size
     return size
 
 
 def resident(site):
-    return int(re.search(r"RssAnon:\s*(\d+)", Path(f"/proc/{site.up.pid}/status").read_text())[1]) << 10
+    return memory_kib(site.pid, "RssAnon") << 10
 
 
 async def upload(site, number):
@@ -82,10 +82,10 @@ async def measure(site):
 
 
 resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-with contextlib.closing(Up({}, None)) as site:
-    (site.folder / "tmp").mkdir()
-    site.env["TMPDIR"] = str(site.folder / "tmp")
-    site.start(str(Path(sys.argv[1]).resolve()))
+with Up(sys.argv[1], {}, None) as site:
+    (site.dir / "tmp").mkdir()
+    site.env["TMPDIR"] = str(site.dir / "tmp")
+    site.start()
     asyncio.run(measure(site))
     until(lambda: spooled(site) == 0, "the files to vanish")
     until(lambda: ask(site.port, "GET", "/"), "a page")

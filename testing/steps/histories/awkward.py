@@ -1,12 +1,9 @@
 """Plays a history with an awkward program. The control is that program alone, with the requests that were acknowledged."""
 
 import collections
-import contextlib
-import http.client
 import itertools
 import json
 import os
-import pathlib
 import random
 import signal
 import subprocess
@@ -16,8 +13,10 @@ import time
 import uuid
 
 from folder import HERE, Folder, replace
-from helpers import until
 from promises import Broken
+from rig.checks import until
+from rig.processes import all_pids, proc_file, variables_of
+from rig.web import ask
 
 PORT = 8080
 CONTROL_PORT = 8081
@@ -43,12 +42,7 @@ class AwkwardFolder(Folder):
 
 
 def send(port, line):
-    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=45)) as connection:
-        try:
-            connection.request(*line.split())
-            return connection.getresponse().status
-        except (OSError, http.client.HTTPException) as error:
-            return type(error).__name__
+    return ask(f"127.0.0.1:{port}", *line.split(), seconds=45).status
 
 
 def data_in(home):
@@ -222,12 +216,10 @@ class AwkwardHistory:
     def listeners(self):
         """The ports of the programs, by the first process of each."""
         ports = {}
-        for process in pathlib.Path("/proc").glob("[0-9]*"):
-            with contextlib.suppress(OSError):
-                variables = (process / "environ").read_text().split("\0")
-                if "program.py" in (process / "cmdline").read_text():
-                    port = next((it[5:] for it in variables if it.startswith("PORT=")), None)
-                    ports[port] = min(int(process.name), ports.get(port, sys.maxsize))
+        for pid in all_pids():
+            if "program.py" in proc_file(pid, "cmdline"):
+                port = variables_of(pid).get("PORT")
+                ports[port] = min(pid, ports.get(port, sys.maxsize))
         return {pid: port for port, pid in ports.items() if port}
 
     def check_ports(self):

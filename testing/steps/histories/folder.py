@@ -7,13 +7,14 @@ import pathlib
 import shlex
 import shutil
 import signal
-import socket
-import subprocess
 import sys
 import threading
 import time
 
-from helpers import until
+from rig.checks import until
+from rig.ports import is_listening
+from rig.processes import run, spawn
+from rig.sandbox import link_current
 
 HERE = pathlib.Path(__file__).resolve().parent
 # No command of a history takes nearly as long.
@@ -148,14 +149,10 @@ class Folder:
                 self.link(f"releases/{number}")
 
     def link(self, release):
-        (self.root / "next").symlink_to(release)
-        (self.root / "next").replace(self.root / "current")
+        link_current(self.root, release)
 
     def run_quietly(self, line):
-        options = {"cwd": self.cwd, "env": self.env, "stdin": subprocess.DEVNULL, "timeout": COMMAND_SECONDS}
-        return subprocess.run(
-            [self.wardkeep, *shlex.split(line)], capture_output=True, text=True, check=False, **options
-        )
+        return run([self.wardkeep, *shlex.split(line)], exits=None, seconds=COMMAND_SECONDS, cwd=self.cwd, env=self.env)
 
     def run(self, line):
         self.say(f"{self.name}$ wardkeep {line}")
@@ -176,21 +173,15 @@ class Folder:
         if not self.is_up() and self.outages[-1].ended < time.monotonic():
             self.outages.append(Outage(time.monotonic() - 1, is_kill=True))
 
-    def is_listening(self):
-        with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", self.port)) == 0
-
     def has_started(self):
-        return self.is_listening() and self.run_quietly("node ls -o name").stdout
+        return is_listening(f"127.0.0.1:{self.port}") and self.run_quietly("node ls -o name").stdout
 
     def start(self):
         with self.unit:
             if self.is_up():
                 return None
             self.say(f"{self.name}$ wardkeep up &")
-            with open(self.root / "up.log", "a") as log:
-                streams = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log}
-                self.daemon = subprocess.Popen(self.command_of_up, cwd=self.cwd, env=self.env, **streams)
+            self.daemon = spawn(self.command_of_up, self.root / "up.log", cwd=self.cwd, env=self.env)
 
             until(lambda: not self.is_up() or self.has_started(), "`up` to start or end", COMMAND_SECONDS)
             if not self.is_up():

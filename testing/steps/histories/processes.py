@@ -2,9 +2,10 @@
 
 import dataclasses
 import json
-import pathlib
 import threading
 import time
+
+from rig.processes import is_alive
 
 NEVER = float("inf")
 # The defaults of `backoff_max`, with time for a start, and of `backoff_reset`.
@@ -56,7 +57,7 @@ class Processes:
     def update(self):
         with self.lock:
             # A process that is gone now has noted everything by the time that the file is read.
-            gone = [process for process in self.by_pid.values() if process.ended == NEVER and not exists(process.pid)]
+            gone = [process for process in self.by_pid.values() if process.ended == NEVER and not is_alive(process.pid)]
             for line in self.new_lines():
                 self.add(json.loads(line))
             for process in gone:
@@ -101,11 +102,3 @@ class Processes:
 
     def noted(self, event):
         return [note for note in self.notes if note["event"] == event]
-
-
-def exists(pid):
-    try:
-        state = pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0]
-    except OSError:
-        return False
-    return state != "Z"

@@ -25,8 +25,8 @@ import traceback
 
 import known
 import plan
-from cgroup import Cgroup
 from folder import WEB_MIB
+from rig.cgroup import Cgroup
 
 # `sh` is process 1 in there, and collects orphans. When it ends, the kernel ends all that is left.
 ISOLATED = ["unshare", "--map-root-user", "--net", "--pid", "--fork", "--mount-proc", "--kill-child"]

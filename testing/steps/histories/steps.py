@@ -8,7 +8,7 @@ import threading
 import time
 
 from folder import Result
-from processes import exists
+from rig.processes import is_alive
 
 # Long enough for `status` to have to notice: 30 s of harm, and some looks after that.
 LONG_SECONDS = 45
@@ -201,6 +201,6 @@ class Owner:
 
 def outlives(process, seconds):
     end = time.monotonic() + seconds
-    while exists(process.pid) and time.monotonic() < end:
+    while is_alive(process.pid) and time.monotonic() < end:
         time.sleep(0.1)
-    return exists(process.pid)
+    return is_alive(process.pid)

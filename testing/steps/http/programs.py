@@ -8,16 +8,15 @@ import concurrent.futures
 import contextlib
 import http.client
 import os
-import pathlib
-import re
 import shutil
 import signal
 import sys
 import time
 
-from helpers import until
-from lab import PYTHON, Lab, Load, ask
+from lab import PYTHON, Lab, ask, callers
 from playwright.sync_api import sync_playwright
+from rig.checks import until
+from rig.processes import memory_kib
 from websockets.exceptions import ConnectionClosed
 from websockets.sync.client import connect
 
@@ -33,21 +32,21 @@ STATIC = "from django.contrib.staticfiles.urls import staticfiles_urlpatterns as
 
 def bad_day(lab, safe_request, use):
     """`use` does what a user does, writes included. It runs between the kills, and all through restart and deploy."""
-    with Load(safe_request) as load, concurrent.futures.ThreadPoolExecutor() as pool:
+    with callers(safe_request) as load, concurrent.futures.ThreadPoolExecutor() as pool:
         for _ in range(2):
             use()
             os.killpg(victim := lab.copies()[0], signal.SIGKILL)
             until(lambda victim=victim: len(set(lab.copies()) - {victim}) == 3, "a new copy", 90)
             time.sleep(1)
             lab.wait_for_copies()
-        for command in (["ward", "restart"], ["deploy"]):
-            running, uses = pool.submit(lab.wardkeep, *command, "app", "-y"), 0
+        for command in ("ward restart", "deploy"):
+            running, uses = pool.submit(lab.run, f"{command} app -y"), 0
             while not running.done():
                 use()
                 uses += 1
-            print(f"  {' '.join(command)}, beside {uses} uses: {running.result().stdout.strip()}", flush=True)
+            print(f"  {command}, beside {uses} uses: {running.result().strip()}", flush=True)
     print(f"  safe requests: {dict(load.ends)}", flush=True)
-    assert not load.harmed(), lab.wardkeep("error", "ls").stdout
+    assert not load.harmed(), lab.run("error ls")
 
 
 def getter(lab, paths, headers=None):
@@ -59,8 +58,8 @@ def getter(lab, paths, headers=None):
 
 
 def django(lab):
-    lab.run(PYTHON, "-m", "django", "startproject", "shop", ".")
-    lab.run(PYTHON, "manage.py", "startapp", "goods")
+    lab.execute(PYTHON, "-m", "django", "startproject", "shop", ".")
+    lab.execute(PYTHON, "manage.py", "startapp", "goods")
     for file, text in [
         ("goods/models.py", MODELS),
         ("goods/admin.py", "from .models import Product\nadmin.site.register(Product)\n"),
@@ -75,8 +74,8 @@ def django(lab):
         "migrate",
         "createsuperuser --noinput --username ann --email a@example.com",
     ]:
-        lab.run(PYTHON, "manage.py", *command.split())
-    lab.up(PYTHON, "-m", "gunicorn", "-b", "127.0.0.1:{port}", "shop.wsgi", flags=["--trusted-proxy", "127.0.0.1"])
+        lab.execute(PYTHON, "manage.py", *command.split())
+    lab.start(PYTHON, "-m", "gunicorn", "-b", "127.0.0.1:{port}", "shop.wsgi", flags=["--trusted-proxy", "127.0.0.1"])
     lab.put_in_front("nginx")
 
     playwright = lab.enter_context(sync_playwright())
@@ -110,12 +109,12 @@ def django(lab):
 
 
 def resident_mib(lab):
-    return int(re.search(r"VmHWM:\s+(\d+)", pathlib.Path(f"/proc/{lab.process.pid}/status").read_text())[1]) >> 10
+    return memory_kib(lab.pid, "VmHWM") >> 10
 
 
 def fastapi(lab):
     lab.copy("api.py")
-    lab.up(PYTHON, "-m", "uvicorn", "--no-access-log", "--port", "{port}", "api:app")
+    lab.start(PYTHON, "-m", "uvicorn", "--no-access-log", "--port", "{port}", "api:app")
     before = resident_mib(lab)
     assert ask(lab.address, "POST", "/count", (bytes(1 << 20) for _ in range(2048))) == (200, b"2147483648")
     with contextlib.closing(http.client.HTTPConnection(lab.address)) as slow:
@@ -142,7 +141,7 @@ def fastapi(lab):
     bad_day(lab, getter(lab, ["/items/{}"]), chat_and_listen)
     with connect(f"ws://{lab.address}/chat", proxy=None) as socket:
         begun = time.monotonic()
-        lab.wardkeep("ward", "restart", "app", "-y", "--detach")
+        lab.run("ward restart app -y --detach")
         with contextlib.suppress(ConnectionClosed):
             socket.recv(60)
         print(f"  a restart ends a WebSocket after {time.monotonic() - begun:.1f} s, with {socket.close_code}")
@@ -151,19 +150,19 @@ def fastapi(lab):
 
 def node(lab):
     lab.copy("server.js")
-    lab.run("git", "init", "--bare", "--initial-branch=main", "shop.git")
-    lab.up("node", "server.js")
+    lab.execute("git", "init", "--bare", "--initial-branch=main", "shop.git")
+    lab.start("node", "server.js")
     url, git = f"http://{lab.address}/shop.git", ["git", "-c", "user.name=Ann", "-c", "user.email=a@example.com"]
 
     def clone_and_push():
         shutil.rmtree(lab.dir / "work", ignore_errors=True)
-        lab.run(*git, "clone", "--depth=1", url, "work")
+        lab.execute(*git, "clone", "--depth=1", url, "work")
         # git sends more than 1 MiB in chunks.
         (lab.dir / "work/data").write_bytes(os.urandom(2_000_000))
         for command in (["add", "data"], ["commit", "-m", "data"], ["push", "origin", "HEAD:main"]):
-            lab.run(*git, "-C", "work", *command)
-        pushed = lab.run("git", "-C", "shop.git", "rev-parse", "main").stdout
-        assert pushed == lab.run("git", "-C", "work", "rev-parse", "HEAD").stdout
+            lab.execute(*git, "-C", "work", *command)
+        pushed = lab.execute("git", "-C", "shop.git", "rev-parse", "main").stdout
+        assert pushed == lab.execute("git", "-C", "work", "rev-parse", "HEAD").stdout
         time.sleep(0.5)
 
     bad_day(lab, getter(lab, ["/items/{}", "/items/{}", "/shop.git/HEAD"]), clone_and_push)

@@ -9,7 +9,7 @@ import json
 import sys
 import time
 
-from lab import PYTHON, Lab, Load, ask
+from lab import PYTHON, Lab, ask, callers
 
 # The flaw, what it is, and what the report must say.
 RELEASES = [
@@ -52,12 +52,12 @@ for flaw, what, expected in RELEASES:
     with Lab() as lab:
         lab.copy("shop.py")
         (lab.dir / "flaw").write_text("")
-        lab.up(PYTHON, "-m", "gunicorn", "--preload", "--threads", "8", "-b", "127.0.0.1:{port}", "shop")
-        with Load(buy) as load:
+        lab.start(PYTHON, "-m", "gunicorn", "--preload", "--threads", "8", "-b", "127.0.0.1:{port}", "shop")
+        with callers(buy) as load:
             time.sleep(3)
             (lab.dir / "flaw").write_text(flaw)
             begun = time.monotonic()
-            deploy = lab.wardkeep("deploy", "app", "-y", check=False)
+            deploy = lab.attempt("deploy app -y")
             took = time.monotonic() - begun
         print(f"| {what} | {expected} | {took:.1f} s | {load.harmed()} |", flush=True)
         is_right = expected in " ".join(deploy.stdout.split()) and (deploy.returncode == 0) == (expected == "passed")

@@ -7,15 +7,16 @@ python3 testing/steps/in_place/from_release.py WARDKEEP EARLIER_WARDKEEP
 import os
 import sys
 import time
+from pathlib import Path
 
-from helpers import until
-from load import Load
+from load import Callers
+from rig.checks import until
 from sites import Node, Proxy, Site, Supervised, Up
 
 
 def executables(site: Site) -> set[str]:
     """What serves. The first process of each daemon only waits for its successors, and stays as it is."""
-    first = {daemon.pid for daemon in site.daemons}
+    first = {daemon.pid for daemon in site.upgradable}
     return {os.readlink(f"/proc/{pid}/exe") for pid in site.own_processes() if pid not in first}
 
 
@@ -27,20 +28,20 @@ def web_releases(site: Site) -> set[str]:
 def upgrade(site: Site, wardkeep: str) -> None:
     if isinstance(site, Supervised):
         site.link_release(1)
-        with Load(site, site.kinds):
+        with Callers(site, site.kinds):
             site.run("deploy web -y")
         until(lambda: len(site.programs("app.py http")) == 4, "the end of the old copies", 90)
     programs = site.programs()
 
-    with Load(site, site.kinds) as load:
+    with Callers(site, site.kinds) as load:
         time.sleep(5)
-        site.wardkeep = wardkeep
+        site.binary = Path(wardkeep)
         site.install()
         site.upgrade()
         time.sleep(10)
     print(f"{type(site).__name__}: {len(load.failures)} of {len(load.seconds)} requests failed", flush=True)
     assert not load.failures and load.wrong_writes() == 0, load.failures[:5]
-    assert site.programs() == programs and all(daemon.poll() is None for daemon in site.daemons)
+    assert site.programs() == programs and all(daemon.poll() is None for daemon in site.upgradable)
     until(lambda: executables(site) == {wardkeep}, "the new program", 60)
 
     if isinstance(site, Supervised):

@@ -5,11 +5,11 @@ import contextlib
 import http.client
 import random
 import select
-import threading
 import time
 import uuid
 
 import grpc
+from rig.load import Load
 
 
 class Caller:
@@ -59,31 +59,22 @@ class Caller:
         self.channel.close()
 
 
-class Load:
+class Callers(Load):
     """One caller for each of these methods of `Caller`, while the context lasts."""
 
     def __init__(self, site, kinds, pause=0.02):
+        super().__init__()
         self.site = site
         self.pause = pause
-        self.stop = threading.Event()
-        self.threads = [threading.Thread(target=self.call, args=[kind]) for kind in kinds]
         self.seconds = []
         self.failures = []
         self.written = []
-
-    def __enter__(self):
-        for thread in self.threads:
-            thread.start()
-        return self
-
-    def __exit__(self, *_):
-        self.stop.set()
-        for thread in self.threads:
-            thread.join()
+        for kind in kinds:
+            self.add(self.call, kind)
 
     def call(self, kind):
         with contextlib.closing(Caller(self.site)) as caller:
-            while not self.stop.wait(random.expovariate(1 / self.pause)):
+            while not self.is_over.wait(random.expovariate(1 / self.pause)):
                 self.time(caller, kind)
             self.written += caller.written
 

@@ -7,13 +7,13 @@ import pathlib
 import re
 import shutil
 import signal
-import socket
-import subprocess
 import sys
-import tempfile
 
-from helpers import until
-from load import Caller, Load
+from load import Caller, Callers
+from rig.checks import check, until
+from rig.fleet import Fleet
+from rig.processes import memory_kib, stop
+from rig.sandbox import link_current
 
 WARDS = """
 [[ward]]
@@ -42,21 +42,19 @@ copies = 2
 """.replace("PYTHON", sys.executable)
 
 
-class Site(contextlib.ExitStack):
+class Site(Fleet):
     kinds = ("get", "post", "post", "relay", "session", "grpc_get", "grpc_put")
 
     def __init__(self, wardkeep):
-        super().__init__()
-        self.wardkeep = os.path.abspath(wardkeep)
-        self.folder = pathlib.Path(self.enter_context(tempfile.TemporaryDirectory()))
-        self.installed = self.folder / "wardkeep"
-        self.variables = os.environ | {"SITE": str(self.folder), "XDG_STATE_HOME": str(self.folder / "state")}
+        super().__init__(os.path.abspath(wardkeep))
+        self.installed = self.dir / "wardkeep"
         self.http_address = self.reserve_address()
         self.grpc_address = self.reserve_address()
-        self.daemons = []
+        # The daemons that run the installed program.
+        self.upgradable = []
 
     def __enter__(self):
-        shutil.copy(pathlib.Path(__file__).with_name("app.py"), self.folder)
+        shutil.copy(pathlib.Path(__file__).with_name("app.py"), self.dir)
         self.write("writes", "")
         self.link_release(0)
         self.install()
@@ -73,51 +71,26 @@ class Site(contextlib.ExitStack):
             print("\n".join([line for line in self.read("log").splitlines() if " ends" not in line][-30:]))
         return super().__exit__(kind, *rest)
 
-    def reserve_address(self):
-        holder = self.enter_context(socket.socket())
-        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        holder.bind(("127.0.0.1", 0))
-        return f"127.0.0.1:{holder.getsockname()[1]}"
-
-    def read(self, name):
-        return (self.folder / name).read_text()
-
-    def write(self, name, text):
-        (self.folder / name).write_text(text)
-
     def link_release(self, number):
-        (self.folder / f"release-{number}").mkdir()
+        (self.dir / f"release-{number}").mkdir()
         self.write(f"release-{number}/app.py", f"{self.read('app.py')}# {number}\n")
-        (self.folder / "next").symlink_to(f"release-{number}")
-        (self.folder / "next").rename(self.folder / "current")
+        link_current(self.dir, f"release-{number}")
 
     def install(self, content=None):
         """Puts a file with these bytes in place of the program, or else the real one."""
         self.installed.unlink(missing_ok=True)
         if content is None:
-            self.installed.symlink_to(self.wardkeep)
+            self.installed.symlink_to(self.binary)
         else:
             self.installed.write_bytes(content)
             self.installed.chmod(0o755)
 
-    def spawn(self, *command, **variables):
-        with open(self.folder / "log", "a") as log:
-            streams = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log}
-            process = subprocess.Popen(command, cwd=self.folder, env=self.variables | variables, **streams)
-        self.callback(process.wait, 60)
-        self.callback(process.terminate)
-        return process
-
-    def run(self, line, code=0):
-        command = [self.wardkeep, *line.split()]
-        variables = self.variables | {"SITE": ""}
-        ended = subprocess.run(command, cwd=self.folder, env=variables, capture_output=True, text=True, check=False)
-        assert code in (None, ended.returncode), f"{line}: {ended}"
-        return ended.stdout if "-o json" in line else ended.stdout + ended.stderr
+    def end(self, process):
+        check(stop(process, seconds=60), f"{process.args} has outlasted SIGTERM")
 
     def wait_until_served(self):
         def is_served():
-            load = Load(self, [])
+            load = Callers(self, [])
             with contextlib.closing(Caller(self)) as caller:
                 for kind in self.kinds:
                     load.time(caller, kind)
@@ -125,17 +98,8 @@ class Site(contextlib.ExitStack):
 
         until(is_served, "the first answers", 60)
 
-    def processes(self):
-        """The command line of each process of this site, by PID."""
-        found = {}
-        for folder in pathlib.Path("/proc").glob("[0-9]*"):
-            with contextlib.suppress(OSError):
-                if f"SITE={self.folder}\0".encode() in (folder / "environ").read_bytes():
-                    found[int(folder.name)] = (folder / "cmdline").read_text().replace("\0", " ")
-        return found
-
     def programs(self, part="app.py"):
-        return sorted(pid for pid, line in self.processes().items() if part in line)
+        return self.pids(part)
 
     def own_processes(self):
         return self.programs(f"{self.installed} ")
@@ -144,16 +108,15 @@ class Site(contextlib.ExitStack):
         """Open files and private memory in MiB, once the old processes have ended."""
 
         def has_settled():
-            is_small = all(len(os.listdir(f"/proc/{it.pid}/fd")) < 16 for it in self.daemons)
-            return is_small and len(self.own_processes()) == 2 * len(self.daemons)
+            is_small = all(len(os.listdir(f"/proc/{it.pid}/fd")) < 16 for it in self.upgradable)
+            return is_small and len(self.own_processes()) == 2 * len(self.upgradable)
 
         until(has_settled, lambda: f"still running: {self.processes()}", 60)
         return self.usage_of(self.own_processes())
 
     def usage_of(self, pids):
-        folders = [pathlib.Path(f"/proc/{pid}") for pid in pids]
-        sizes = [int(re.search(r"RssAnon:\s*(\d+)", (it / "status").read_text())[1]) for it in folders]
-        return sum(len(os.listdir(it / "fd")) for it in folders), sum(sizes) / 1024
+        files = sum(len(os.listdir(f"/proc/{pid}/fd")) for pid in pids)
+        return files, sum(memory_kib(pid, "RssAnon") for pid in pids) / 1024
 
     def start_servers(self, protocol):
         addresses = [self.reserve_address() for _ in range(2)]
@@ -164,10 +127,10 @@ class Site(contextlib.ExitStack):
 
 class Supervised(Site):
     def upgrade(self):
-        assert "restarted" not in self.run("upgrade")
+        assert "restarted" not in self.printed("upgrade")
 
     def status(self):
-        return json.loads(self.run("status -o json", None) or "{}")
+        return json.loads(self.attempt("status -o json").stdout or "{}")
 
     def wait_until_served(self):
         super().wait_until_served()
@@ -178,7 +141,7 @@ class Supervised(Site):
         until(are_ready, "all copies")
 
     def assert_whole_output(self):
-        for text in self.read("log"), self.run("logs db -n 1000000"):
+        for text in self.read("log"), self.printed("logs db -n 1000000"):
             numbers = [int(number) for number in re.findall(r"line (\d+)", text)]
             assert numbers and numbers == list(range(len(numbers))), "lines are lost or doubled"
 
@@ -197,24 +160,24 @@ class Up(Supervised):
         self.start_daemon()
 
     def start_daemon(self):
-        self.daemons = [self.spawn(self.installed, "up")]
+        self.upgradable = [self.spawn(self.installed, "up")]
 
 
 class Node(Supervised):
     """The only node of a fleet. Its supervisor and its proxies are not upgraded."""
 
     def start(self):
-        supervisor = self.reserve_address()
-        self.variables["WARDKEEP_SUPERVISOR"] = f"http://{supervisor}"
-        self.spawn(self.wardkeep, "serve", "supervisor", "--listen", supervisor, "--http-listen", "off")
+        self.env["WARDKEEP_SUPERVISOR"] = f"http://{self.supervisor}"
+        # All daemons write to one log, which the checks search for problems.
+        self.spawn(self.binary, "serve", "supervisor", "--listen", self.supervisor, "--http-listen", "off")
         self.write("wardkeep.toml", f"name = 'a'\nlisten = '{self.reserve_address()}'\noutput_dir = 'out'\n{WARDS}")
         self.start_daemon()
-        self.spawn(self.wardkeep, "proxy", "--listen", self.grpc_address)
+        self.spawn(self.binary, "proxy", "--listen", self.grpc_address)
         flags = f"--protocol http --service web --affinity cookie:sid --listen {self.http_address}"
-        self.spawn(self.wardkeep, "proxy", *flags.split())
+        self.spawn(self.binary, "proxy", *flags.split())
 
     def start_daemon(self):
-        self.daemons = [self.spawn(self.installed, "serve", "node", "--config", "wardkeep.toml")]
+        self.upgradable = [self.spawn(self.installed, "serve", "node", "--config", "wardkeep.toml")]
 
 
 class Proxy(Site):
@@ -225,11 +188,11 @@ class Proxy(Site):
         ]:
             members = self.start_servers(protocol)
             self.write(f"{protocol}.toml", f"protocol = '{protocol}'\nmembers = {members}\ngrace = '3s'\n{keys}\n")
-            self.daemons.append(self.spawn(self.installed, "proxy", "--config", f"{protocol}.toml"))
+            self.upgradable.append(self.spawn(self.installed, "proxy", "--config", f"{protocol}.toml"))
 
     def upgrade(self, outcome="upgrade: continues with"):
-        wanted = self.read("log").count(outcome) + len(self.daemons)
-        for daemon in self.daemons:
+        wanted = self.read("log").count(outcome) + len(self.upgradable)
+        for daemon in self.upgradable:
             daemon.send_signal(signal.SIGUSR2)
         until(lambda: self.read("log").count(outcome) == wanted, outcome, 60, 0.05)
 
@@ -252,7 +215,7 @@ class Nginx(Site):
                 server {{ listen {self.grpc_address} http2; location / {{ grpc_pass grpc://stock; }} }}
             }}""",
         )
-        self.spawn("/usr/sbin/nginx", "-p", self.folder, "-c", "nginx.conf")
+        self.spawn("/usr/sbin/nginx", "-p", self.dir, "-c", "nginx.conf")
         self.callback(lambda: os.kill(self.master(), signal.SIGTERM))
 
     def master(self):
@@ -265,4 +228,4 @@ class Nginx(Site):
         until(lambda: self.master() not in (None, old), "the new master", 60, 0.05)
         os.kill(old, signal.SIGQUIT)
         # It ignores the next USR2 until then.
-        until(lambda: not (self.folder / "nginx.pid.oldbin").exists(), "the end of the old master", 60, 0.05)
+        until(lambda: not (self.dir / "nginx.pid.oldbin").exists(), "the end of the old master", 60, 0.05)

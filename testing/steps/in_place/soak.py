@@ -17,20 +17,20 @@ import signal
 import statistics
 import time
 
-from load import Caller, Load
+from load import Caller, Callers
 from sites import Up
 
 # So many deploys stay in memory.
 KEPT_DEPLOYS = 32
 
 
-class Visitors(Load):
+class Visitors(Callers):
     """They read pages and think. Some load a burst of assets, wait for a report or a long poll, or write."""
 
     def call(self, seed):
         dice = random.Random(seed)
         with contextlib.closing(Caller(self.site)) as caller:
-            while not self.stop.wait(dice.expovariate(1 / self.pause)):
+            while not self.is_over.wait(dice.expovariate(1 / self.pause)):
                 self.time(caller, "get", f"/page?{dice.lognormvariate(-5, 1):.4f}")
                 self.time(caller, dice.choice(["grpc_get", "grpc_get", "grpc_put", "post", "relay"]))
                 chance = dice.random()
@@ -55,7 +55,7 @@ class Soaked(Up):
 
     def start_daemon(self):
         # Otherwise glibc keeps megabytes of free memory at one time and not at another, which would hide a leak.
-        self.daemons = [self.spawn(self.installed, "up", MALLOC_TRIM_THRESHOLD_="131072")]
+        self.upgradable = [self.spawn(self.installed, "up", MALLOC_TRIM_THRESHOLD_="131072")]
 
     def web_copy(self):
         (ward,) = [it for it in self.status()["wards"] if it["ward"] == "web"]
@@ -80,7 +80,7 @@ class Soaked(Up):
     def usage(self):
         if args.upgrades:
             return super().usage()
-        assert self.own_processes() == [self.daemons[0].pid]
+        assert self.own_processes() == [self.upgradable[0].pid]
         return self.usage_of(self.own_processes())
 
     def change_proxy(self):

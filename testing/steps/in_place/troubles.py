@@ -12,14 +12,14 @@ import subprocess
 import sys
 import time
 
-from helpers import until
-from load import Load
+from load import Callers
+from rig.checks import until
 from sites import Node, Proxy, Up
 
 
 def install_script(site, before_start):
     """A program that passes its check, and runs this line before it starts."""
-    script = f'#!/bin/bash\n[[ $* == *--check* ]] || {{ {before_start}; }}\nexec -a "$0" {site.wardkeep} "$@"\n'
+    script = f'#!/bin/bash\n[[ $* == *--check* ]] || {{ {before_start}; }}\nexec -a "$0" {site.binary} "$@"\n'
     site.install(script.encode())
 
 
@@ -27,7 +27,7 @@ def install_script(site, before_start):
 def unnoticed(site):
     """No request fails meanwhile, and the same programs run afterwards."""
     programs = site.programs()
-    with Load(site, site.kinds) as load:
+    with Callers(site, site.kinds) as load:
         yield
     assert not load.failures, load.failures[:5]
     assert load.wrong_writes() == 0 and site.programs() == programs
@@ -37,11 +37,11 @@ def expect(site, text, code):
     if isinstance(site, Proxy):
         site.upgrade(text)
     else:
-        assert text in (said := site.run("upgrade", code)), said
+        assert text in (said := site.printed("upgrade", code)), said
 
 
 def bad_programs(site):
-    with open(site.wardkeep, "rb") as program, unnoticed(site):
+    with open(site.binary, "rb") as program, unnoticed(site):
         for content in program.read(1 << 20), b"", b"#!/bin/sh\nexit 0\n", b"#!/bin/sh\nexit 1\n":
             site.install(content)
             expect(site, "nothing was changed", 2)
@@ -57,7 +57,7 @@ def bad_programs(site):
 
 
 def bad_files(site):
-    files = {file.name: file.read_text() for file in site.folder.glob("*.toml")}
+    files = {file.name: file.read_text() for file in site.dir.glob("*.toml")}
     with unnoticed(site):
         for name, text in files.items():
             site.write(name, f"colour = 1\n{text}")
@@ -71,7 +71,7 @@ def file_changes_meanwhile(site):
     install_script(site, "sed -i 's/copies = 3/copies = 4/' wardkeep.toml")
     with unnoticed(site):
         site.upgrade()
-    assert "copies 3 -> 4" in site.run("config apply -y")
+    assert "copies 3 -> 4" in site.printed("config apply -y")
 
 
 def sighup_meanwhile(site):
@@ -79,7 +79,7 @@ def sighup_meanwhile(site):
     for copies in 4, 5:
         before = set(site.programs())
         edit = f"sed -i 's/copies = {copies - 1}/copies = {copies}/' wardkeep.toml"
-        install_script(site, f"{edit}; kill -HUP {site.daemons[0].pid}")
+        install_script(site, f"{edit}; kill -HUP {site.upgradable[0].pid}")
         site.upgrade()
         until(lambda before=before: before < set(site.programs()), "one more copy")
 
@@ -92,13 +92,13 @@ def programs_stop_meanwhile(site):
     ward = "[[ward]]\nname = 'slow'\ncommand = 'sh slow.sh'\nserve = { protocol = 'http' }\ngrace = '1m'\n"
     site.write("wardkeep.toml", f"{others}{ward}copies = 2\n")
     site.run("config apply -y")
-    until(lambda: "2 of 2" in site.run("ward show slow", None), "both copies")
+    site.await_copies("slow", 2)
 
     site.write("wardkeep.toml", others + ward)
     with concurrent.futures.ThreadPoolExecutor() as threads:
         for command, left in ("config apply -y", 1), ("ward stop slow -y", 0):
             site.write("signals", "")
-            threads.submit(site.run, command, None)
+            threads.submit(site.attempt, command)
             until(lambda: site.read("signals"), "the stop signal")
             site.upgrade()
             assert left or not site.programs("slow.sh")
@@ -111,7 +111,7 @@ def way_back_fails(site):
     with unnoticed(site), concurrent.futures.ThreadPoolExecutor() as threads:
         upgrade = threads.submit(expect, site, "goes on as before", 1)
         until(lambda: "until this is mended" in site.read("log"), "the way back to fail")
-        (site.folder / ".wardkeep/data/epoch").unlink()
+        (site.dir / ".wardkeep/data/epoch").unlink()
         upgrade.result()
     site.assert_whole_output()
 
@@ -120,10 +120,10 @@ def launched_node(site):
     """It keeps its programs. When it is frozen, the successor waits for it, and must not take `db` for stalled."""
     ward = f"name = 'far'\ncommand = '{sys.executable} app.py http far'\nserve = {{ protocol = 'http' }}"
     site.write("far.toml", f"listen = '{site.reserve_address()}'\n[[ward]]\n{ward}")
-    launch = f"[[supervisor.node]]\nname = 'b'\nlaunch = {[site.wardkeep, 'serve', 'node', '--config', 'far.toml']}"
+    launch = f"[[supervisor.node]]\nname = 'b'\nlaunch = {[str(site.binary), 'serve', 'node', '--config', 'far.toml']}"
     site.write("wardkeep.toml", site.read("wardkeep.toml").replace('"5s"', '"3s"') + launch)
     site.run("config apply -y")
-    until(lambda: "1 of 1" in site.run("ward show far", None), "the other node")
+    site.await_copies("far", 1)
     with unnoticed(site):
         site.run("upgrade main")
 
@@ -142,13 +142,13 @@ def programs_die_meanwhile(site):
         before = site.programs()
         victims = [site.programs(part)[0] for part in ("app.py db", "current/app.py", "app.py grpc")]
         install_script(site, f"kill -9 {' '.join(map(str, victims))}; sleep 5")
-        with Load(site, ["get", "grpc_get"]) as load:
+        with Callers(site, ["get", "grpc_get"]) as load:
             site.upgrade()
             until(lambda: len(site.programs()) == count, "the replacements")
             site.wait_until_served()
         assert not load.failures, load.failures
         assert set(before) - set(site.programs()) == set(victims)
-        assert "SIGKILL" in site.run("explain db")
+        assert "SIGKILL" in site.printed("explain db")
 
 
 def other_version(site):
@@ -157,7 +157,7 @@ def other_version(site):
     change = r"s/(\x04node\x12[\x80-\xff]*.\x08)\x01/$1\x63/s"
     file = "/proc/$$/fd/$WARDKEEP_HANDOVER"
     install_script(site, f"perl -0777 -pe '{change}' {file} >changed; cat changed >{file}")
-    with Load(site, ["get"]) as load:
+    with Callers(site, ["get"]) as load:
         expect(site, "its programs were restarted: the handover has version 99", 0)
         site.wait_until_served()
     # The only node of a fleet refuses calls while its wards start, as after `node restart`.
@@ -178,7 +178,7 @@ def kills(site):
             if role == "old":
                 site.upgrade()
                 site.usage()
-            first = site.daemons[0]
+            first = site.upgradable[0]
             old = newest(site)
             first.send_signal(signal.SIGUSR2)
             time.sleep(whole * step / 10)
@@ -210,8 +210,8 @@ def signals_around_the_exec(site):
 
 def disk_stalls(site):
     """A deploy and an upgrade wait for the disk. The node heals meanwhile."""
-    library = site.folder / "stalled_disk.so"
-    stall = site.folder / "stall"
+    library = site.dir / "stalled_disk.so"
+    stall = site.dir / "stall"
     source = os.path.join(os.path.dirname(__file__), "stalled_disk.c")
     subprocess.run(["cc", "-shared", "-fPIC", "-o", library, source], check=True)
     install_script(site, f"export LD_PRELOAD={library} STALL_FILE={stall}")
@@ -231,7 +231,7 @@ def disk_stalls(site):
         return not status["events"]
 
     site.link_release(1)
-    with Load(site, ["get"]) as load, concurrent.futures.ThreadPoolExecutor() as threads:
+    with Callers(site, ["get"]) as load, concurrent.futures.ThreadPoolExecutor() as threads:
         with stalled():
             deploy = threads.submit(site.run, "deploy web -y")
             # Only there does the supervisor share the disk.
@@ -282,4 +282,4 @@ for trouble, kinds in [
             print(f"{trouble.__name__}, {kind.__name__}", flush=True)
             with kind(sys.argv[1]) as started:
                 trouble(started)
-            until(lambda: not started.processes(), "the end of all processes", 10)
+            started.await_no_processes(10)

@@ -10,7 +10,7 @@ import socket
 import statistics
 import time
 
-from load import Load
+from load import Callers
 from sites import Nginx, Node, Proxy, Supervised, Up
 
 
@@ -39,10 +39,10 @@ def usage_at_rest(site):
 
 def measure(site, upgrades):
     programs = site.programs()
-    with Load(site, site.kinds) as calm:
+    with Callers(site, site.kinds) as calm:
         time.sleep(20)
     files_before, memory_before = usage_at_rest(site)
-    with Load(site, site.kinds) as load:
+    with Callers(site, site.kinds) as load:
         seconds = upgrade_often(site, upgrades)
     files, memory = usage_at_rest(site)
 

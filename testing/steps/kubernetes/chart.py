@@ -14,7 +14,8 @@ import time
 import tomllib
 
 from cluster import HERE, Cluster
-from helpers import ROOT, until
+from rig import ROOT
+from rig.checks import until
 
 VERSION = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
 SUPERVISORS = "app.kubernetes.io/component=supervisor"

@@ -6,6 +6,8 @@ import pathlib
 import subprocess
 import tempfile
 
+from rig.processes import run
+
 HERE = pathlib.Path(__file__).resolve().parent
 
 
@@ -24,11 +26,7 @@ class Cluster(contextlib.ExitStack):
             assert process.stdout.readline() == b"ready\n", "the cluster has not started"
 
     def run(self, *command, check=True, input=None):
-        done = subprocess.run(
-            [self.dir / "in", *command], check=False, capture_output=True, text=True, input=input, timeout=600
-        )
-        assert done.returncode == 0 or not check, f"{command}: {done.stdout}{done.stderr}"
-        return done
+        return run([self.dir / "in", *command], exits=0 if check else None, seconds=600, stdin=input)
 
     def kubectl(self, *arguments, **options):
         return self.run("kubectl", "--namespace", self.namespace, *arguments, **options)

@@ -5,7 +5,7 @@ import json
 import subprocess
 
 from cluster import Cluster
-from helpers import ROOT
+from rig import ROOT
 
 CHART = "deploy/helm/wardkeep"
 RELEASED = "de588106"

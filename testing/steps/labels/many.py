@@ -6,8 +6,8 @@ import pathlib
 import subprocess
 import time
 
-from helpers import until
 from project import Project
+from rig.checks import until
 
 SECONDS = 60
 

@@ -15,11 +15,11 @@ import random
 import shutil
 import subprocess
 import tempfile
-import threading
 import time
 
-from helpers import until
 from project import SHIFT, Project, ask
+from rig.checks import until
+from rig.load import Load
 
 # Each string is a command of Compose, and each number a pause. A signal comes from inside, so that Docker takes it for a crash.
 STEPS = {
@@ -102,11 +102,11 @@ class Shop(Project):
         if is_served:
             self.answers.append(time.monotonic())
 
-    def send(self, stop):
+    def send(self, load):
         """Five requests a second. A third of them add an order."""
         numbers = itertools.count()
         with concurrent.futures.ThreadPoolExecutor(250) as pool:
-            while not stop.wait(0.2):
+            while not load.is_over.wait(0.2):
                 pool.submit(self.request, next(numbers))
 
     def take(self, actions):
@@ -142,22 +142,21 @@ def sequence():
     dice = random.Random(given.seed)
     rounds = (dice.sample(list(STEPS), len(STEPS)) for _ in itertools.count())
     names = list(itertools.islice(itertools.chain.from_iterable(rounds), given.steps))
-    stop, worse = threading.Event(), []
+    worse = []
     with (
         Shop("with", 8010) as ours,
         Shop("without", 8011, False) as control,
         concurrent.futures.ThreadPoolExecutor(4) as pool,
     ):
         list(pool.map(Shop.start, [ours, control]))
-        pool.map(Shop.send, [ours, control], [stop] * 2)
-        try:
+        with Load() as load:
+            load.add(ours.send, load)
+            load.add(control.send, load)
             for name in names + list(APART):
                 down, down_without = pool.map(Shop.take, [ours, control], [(STEPS | APART)[name]] * 2)
                 print(f"{name}: down for {down:.1f} s, and {down_without:.1f} s without wardkeep", flush=True)
                 if name in STEPS and down > down_without + 2:
                     worse.append(name)
-        finally:
-            stop.set()
         print(f"each of {len(ours.orders)} orders is stored once")
     assert not worse, worse
 

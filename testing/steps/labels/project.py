@@ -1,19 +1,17 @@
 """A copy of examples/own-project with labels, and checked load through its HTTP front."""
 
-import collections
 import contextlib
-import http.client
 import json
 import os
 import pathlib
-import random
 import shutil
-import subprocess
 import tempfile
-import threading
 import time
 
-from helpers import ROOT, until
+from rig import ROOT, web
+from rig.checks import until
+from rig.load import CountedLoad
+from rig.processes import run
 
 EXAMPLE = ROOT / "examples/own-project"
 COMPOSE = os.environ.get("COMPOSE", "docker-compose")
@@ -38,14 +36,7 @@ print("the front is up", flush=True)
 
 
 def ask(verb, path, body=None, port=8000, headers=None, seconds=40):
-    """Returns the status, the body and the headers. A failure has its name as the status."""
-    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port + SHIFT, timeout=seconds)) as connection:
-        try:
-            connection.request(verb, path, body, headers or {})
-            reply = connection.getresponse()
-            return reply.status, reply.read(), reply.headers
-        except (OSError, http.client.HTTPException) as error:
-            return type(error).__name__, b"", {}
+    return web.ask(f"127.0.0.1:{port + SHIFT}", verb, path, body, headers, seconds=seconds)
 
 
 class Project(contextlib.ExitStack):
@@ -76,9 +67,7 @@ class Project(contextlib.ExitStack):
         (self.dir / file).write_text(text.replace(old, new))
 
     def shell(self, line, check=True):
-        ended = subprocess.run(line, shell=True, cwd=self.dir, capture_output=True, text=True, check=False)
-        assert not check or ended.returncode == 0, f"{line}:\n{ended.stdout}{ended.stderr}"
-        return ended
+        return run(["/bin/sh", "-c", line], exits=0 if check else None, cwd=self.dir)
 
     def compose(self, line, check=True):
         return self.shell(f"{COMPOSE} {line}", check)
@@ -118,17 +107,15 @@ class Project(contextlib.ExitStack):
         (self.dir / "web.py").write_text(source)
 
 
-class Load(contextlib.AbstractContextManager):
+class Visitors(CountedLoad):
     """About 20 requests a second. One in ten adds a note."""
 
     def __init__(self):
-        self.notes, self.ends, self.stop = [], collections.Counter(), threading.Event()
-        assert self.add() == "ok"
-        self.threads = [threading.Thread(target=self.run, args=[random.Random(seed)]) for seed in range(4)]
-        for thread in self.threads:
-            thread.start()
+        self.notes = []
+        assert self.post() == "ok"
+        super().__init__(self.request, longest_pause=0.36)
 
-    def add(self):
+    def post(self):
         status, body, _ = ask("POST", "/notes", text := str(time.time_ns()))
         if status != 200:
             return f"POST {status}"
@@ -139,17 +126,5 @@ class Load(contextlib.AbstractContextManager):
         status, body, _ = ask("GET", f"/notes/{note['id']}")
         return f"GET {status}" if status != 200 else "ok" if json.loads(body) == note else "wrong"
 
-    def run(self, dice):
-        while not self.stop.wait(dice.uniform(0, 0.36)):
-            end = self.add() if dice.random() < 0.1 else self.get(dice.choice(self.notes))
-            self.ends[end] += 1
-
-    def take(self):
-        """The number of requests since the last time, and how they have failed."""
-        ends, self.ends = self.ends, collections.Counter()
-        return ends.total(), {end: count for end, count in ends.items() if end != "ok"}
-
-    def __exit__(self, *args):
-        self.stop.set()
-        for thread in self.threads:
-            thread.join()
+    def request(self, dice):
+        return self.post() if dice.random() < 0.1 else self.get(dice.choice(self.notes))

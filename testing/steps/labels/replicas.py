@@ -14,8 +14,8 @@ import re
 import time
 import urllib.parse
 
-from helpers import until
-from project import SHIFT, Load, Project, ask
+from project import SHIFT, Project, Visitors, ask
+from rig.checks import until
 
 DEPLOY = "deploy web -y --calls 60"
 
@@ -420,7 +420,7 @@ with Project("notes") as project, Project("other") as other:
     project.until_ready()
     print(f"up, with the images built, in {time.monotonic() - started:.0f} s: {project.status()[1]}", flush=True)
     try:
-        with Load() as load:
+        with Visitors() as load:
             for name in given.parts or PARTS:
                 PARTS[name]()
     except AssertionError:

@@ -6,14 +6,13 @@
 It needs what replicas.py needs, and the port 8013.
 """
 
-import concurrent.futures
 import contextlib
 import itertools
 import pathlib
-import threading
 
-from helpers import until
 from project import SHIFT, Project, ask
+from rig.checks import until
+from rig.load import Load
 
 PORT = 8013
 
@@ -34,28 +33,19 @@ class Counter(Project):
         until(lambda: len(self.containers("web", "--all")) == 1, "only one container")
 
 
-def count_until(stop):
-    counts = []
-    is_last = False
-    while not is_last:
-        is_last = stop.wait(0.2)
-        status, body, _ = ask("POST", "/", port=PORT)
-        assert status == 200, status
-        counts.append(int(body))
-    return counts
+def count():
+    status, body, _ = ask("POST", "/", port=PORT)
+    assert status == 200, status
+    return int(body)
 
 
 @contextlib.contextmanager
 def counting(what, migrations):
-    stop = threading.Event()
-    first = int(ask("POST", "/", port=PORT)[1])
-    with concurrent.futures.ThreadPoolExecutor() as pool:
-        visitor = pool.submit(count_until, stop)
-        try:
-            yield
-        finally:
-            stop.set()
-    counts = [first, *visitor.result()]
+    counts = [count()]
+    with Load() as load:
+        load.repeat(lambda: counts.append(count()), 0.2)
+        yield
+    counts.append(count())
     jumps = [later - earlier for earlier, later in itertools.pairwise(counts) if later != earlier + 1]
     assert jumps == [1001] * migrations, (what, jumps)
     print(f"{what}: all {len(counts)} counts are kept", flush=True)

@@ -6,8 +6,9 @@ import shlex
 import sys
 import time
 
-from helpers import ROOT, until
-from lan import check_says, machines, notes, serves_from, step, visit
+from lan import check_says, machines, notes, serves_from, visit
+from rig import ROOT
+from rig.checks import step, until
 
 GUIDE = (ROOT / "docs/guides/machines.md").read_text()
 WHOLE_FLEET = "3 nodes, 4 wards"

@@ -9,8 +9,8 @@ import os
 import random
 import time
 
-from helpers import until
 from lan import machines
+from rig.checks import step, until
 from site_and_callers import WHOLE_FLEET, Callers, report, set_up
 
 STEPS = 14
@@ -42,7 +42,7 @@ class History:
         self.power_cuts = []
 
     def say(self, text):
-        print(time.strftime("%T"), text, flush=True)
+        step(text)
         self.callers.during = text
 
     def running(self):

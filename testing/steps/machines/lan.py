@@ -4,7 +4,6 @@ They share a bridge in a network namespace of this process, so nothing outside o
 
 import contextlib
 import glob
-import http.client
 import itertools
 import os
 import pathlib
@@ -14,9 +13,10 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
 
-from helpers import until
+from rig.checks import until
+from rig.processes import run
+from rig.web import ask
 
 NAMESPACES = ["unshare", "--net", "--mount", "--uts", "--pid", "--fork", "--mount-proc", "--kill-child"]
 SHOP = pathlib.Path(__file__).with_name("shop.py")
@@ -96,16 +96,8 @@ class Machine:
 
     def run(self, command, exits=0, seconds=300):
         """Returns all that it has printed. With `exits=None`, any exit code will do."""
-        done = subprocess.run(
-            [*self.entering(), "bash", "-c", f"cd /srv/shop; {command}"],
-            env=self.environment,
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            text=True,
-            timeout=seconds,
-            check=False,
-        )
+        words = [*self.entering(), "bash", "-c", f"cd /srv/shop; {command}"]
+        done = run(words, exits=None, seconds=seconds, env=self.environment, stderr=subprocess.STDOUT)
         assert exits in (None, done.returncode), f"{self.name}$ {command}\n{done.stdout}[exit {done.returncode}]"
         return done.stdout
 
@@ -162,23 +154,14 @@ class Machine:
 def visit(machine, port=8080, host="shop", body=None, cookie=None):
     """Returns the status or the name of the failure, who has answered or why nobody has, and a new cookie if there is one."""
     headers = {"Host": host} | ({"Cookie": cookie} if cookie else {})
-    try:
-        connection = http.client.HTTPConnection(machine.address, port, timeout=PATIENCE_SECONDS)
-        with contextlib.closing(connection):
-            connection.request("GET" if body is None else "POST", "/", body, headers)
-            reply = connection.getresponse()
-            text = reply.read().decode()
-    except (OSError, http.client.HTTPException) as failure:
-        return type(failure).__name__, "", None
-    return reply.status, reply.getheader("X-By", text), reply.getheader("Set-Cookie", "").partition(";")[0] or None
+    verb = "GET" if body is None else "POST"
+    reply = ask(f"{machine.address}:{port}", verb, "/", body, headers, seconds=PATIENCE_SECONDS)
+    new_cookie = reply.headers.get("Set-Cookie", "").partition(";")[0]
+    return reply.status, reply.headers.get("X-By", reply.body.decode()), new_cookie or None
 
 
 def check_says(text, part):
     assert part in " ".join(text.split()), f"{part!r} is not in\n{text}"
-
-
-def step(text):
-    print(f"{time.strftime('%T')} {text}", flush=True)
 
 
 def serves_from(entrance, names, release=None):

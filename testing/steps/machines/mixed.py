@@ -4,8 +4,8 @@ import os
 import sys
 
 import grpc
-from helpers import until
-from lan import PATIENCE_SECONDS, machines, serves_from, step, visit
+from lan import PATIENCE_SECONDS, machines, serves_from, visit
+from rig.checks import step, until
 from site_and_callers import FILE
 
 # The old proxy has the certificate of a client, and calls this ward.

@@ -9,6 +9,7 @@ import os
 import time
 
 from lan import machines
+from rig.checks import step
 from site_and_callers import WHOLE_FLEET, Callers, report, set_up
 
 # Longer than any timeout by which a dead machine is noticed.
@@ -18,7 +19,7 @@ OFF_SECONDS = 15
 def cut_power(callers, fleet, victims):
     """They start again in this order."""
     callers.during = f"{', '.join(it.name for it in victims)} off"
-    print(time.strftime("%T"), callers.during, flush=True)
+    step(callers.during)
     for machine in victims:
         callers.disconnect(machine)
     for machine in victims:

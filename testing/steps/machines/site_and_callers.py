@@ -5,12 +5,12 @@ import concurrent.futures
 import dataclasses
 import itertools
 import os
-import threading
 import time
 
 import grpc
-from helpers import until
 from lan import PATIENCE_SECONDS, STORE, notes, visit
+from rig.checks import until
+from rig.load import Load
 
 FILE = """
 [[ward]]
@@ -77,9 +77,8 @@ class Callers:
         # When each machine has last lost its power.
         self.lost_at = collections.defaultdict(float)
         self.ids = itertools.count()
-        self.has_ended = threading.Event()
+        self.load = Load()
         self.threads = concurrent.futures.ThreadPoolExecutor(600)
-        self.visitors = []
         self.entrances = entrances
 
     def ask(self, front, machine, channel, kind):
@@ -116,11 +115,10 @@ class Callers:
         self.lost_at[machine.name] = time.monotonic()
 
     def send(self):
-        while not self.has_ended.wait(PAUSE_SECONDS):
-            for (front, machine), channel in list(self.open.items()):
-                for kind in KINDS:
-                    if kind != "session":
-                        self.threads.submit(self.call, front, machine, channel, kind)
+        for (front, machine), channel in list(self.open.items()):
+            for kind in KINDS:
+                if kind != "session":
+                    self.threads.submit(self.call, front, machine, channel, kind)
 
     def keep_session(self):
         """One visitor, whom a load balancer sends to each open entrance in turn."""
@@ -138,7 +136,7 @@ class Callers:
             return status
 
         for machine in itertools.cycle(self.entrances):
-            if self.has_ended.wait(PAUSE_SECONDS):
+            if self.load.is_over.wait(PAUSE_SECONDS):
                 return
             if channel := self.open.get(("wardkeep", machine)):
                 self.call("wardkeep", machine, channel, "session", lambda machine=machine: ask(machine))
@@ -146,12 +144,13 @@ class Callers:
     def begin(self):
         for machine in self.entrances:
             self.connect(machine)
-        self.visitors = [self.threads.submit(work) for work in [self.send] + [self.keep_session] * SESSIONS]
+        self.load.repeat(self.send, PAUSE_SECONDS)
+        for _ in range(SESSIONS):
+            self.load.add(self.keep_session)
 
     def end(self):
-        self.has_ended.set()
-        for visitor in self.visitors:
-            visitor.result()
+        self.load.end()
+        self.load.check_callers()
         self.threads.shutdown()
 
 

@@ -6,22 +6,20 @@ python3 testing/steps/requests/counts.py WARDKEEP
 
 import collections
 import concurrent.futures
-import contextlib
-import http.client
 import itertools
 import json
 import os
 import pathlib
 import re
-import socket
-import subprocess
+import shlex
 import sys
-import tempfile
-import time
-from collections.abc import Callable, Iterator
 from typing import Any
 
 import grpc
+from rig.checks import until
+from rig.fleet import Fleet
+from rig.ports import is_listening
+from rig.web import fetch
 
 WARDKEEP = os.path.abspath(sys.argv[1])
 SERVER = [sys.executable, str(pathlib.Path(__file__).with_name("server.py").resolve())]
@@ -30,71 +28,34 @@ REQUESTS = 1000
 Record = dict[str, Any]
 
 
-def free_address() -> str:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return f"127.0.0.1:{listener.getsockname()[1]}"
-
-
-@contextlib.contextmanager
-def running(command: list[str], **variables: str) -> Iterator[None]:
-    quiet = subprocess.DEVNULL
-    with subprocess.Popen(command, env=os.environ | variables, stdout=quiet, stderr=quiet) as process:
-        try:
-            yield
-        finally:
-            process.terminate()
-
-
-def wait_for(what: str, holds: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + 60
-    while time.monotonic() < deadline:
-        with contextlib.suppress(OSError):
-            if holds():
-                return
-        time.sleep(0.2)
-    raise TimeoutError(what)
-
-
-def fetch(address: str, verb: str, path: str, headers: dict[str, str]) -> tuple[int, str]:
-    with contextlib.closing(http.client.HTTPConnection(address, timeout=30)) as connection:
-        connection.request(verb, path, headers=headers)
-        reply = connection.getresponse()
-        return reply.status, reply.read().decode()
-
-
-def output(*args: str) -> str:
-    return subprocess.run([WARDKEEP, *args], capture_output=True, text=True, check=False).stdout
-
-
-class Site(contextlib.ExitStack):
+class Site(Fleet):
     """`up` or `proxy` with three servers."""
 
     def __init__(self, command: str, protocol: str) -> None:
-        super().__init__()
+        super().__init__(WARDKEEP)
         self.command = command
         self.protocol = protocol
-        self.address = free_address()
-        self.metrics = free_address()
+        self.address = self.reserve_address()
+        self.metrics = self.reserve_address()
         self.channel = self.enter_context(grpc.insecure_channel(self.address, [("grpc.enable_http_proxy", 0)]))
 
     def start(self, flags: list[str]) -> None:
-        self.enter_context(contextlib.chdir(self.enter_context(tempfile.TemporaryDirectory())))
-        line = [WARDKEEP, self.command, *flags, "--listen", self.address, "--http-listen", self.metrics]
+        line = [*flags, "--listen", self.address, "--http-listen", self.metrics]
         line += ["--access-log=access.log"]
         # The IDs of carts look like tokens.
         line += ["--protocol=http", "--safe=/carts/*"] if self.protocol == "http" else ["--safe=*/GET"]
         if self.command == "up":
-            self.enter_context(running([*line, "--copies=3", "--", *SERVER, self.protocol]))
-            wait_for("three copies", lambda: "3 of 3" in output("ward", "show", "app"))
+            self.up(*line, "--copies=3", "--", *SERVER, self.protocol)
+            self.await_copies("app", 3, seconds=60)
             return
-        for address in [free_address() for _ in range(3)]:
-            self.enter_context(running([*SERVER, self.protocol], PORT=address.partition(":")[2]))
-            line += ["--member", address]
-        self.enter_context(running(line))
-        wait_for("three members", lambda: self.metric("proxy_ready_nodes") == 3)
+        for port in [self.reserve_port() for _ in range(3)]:
+            self.spawn(*SERVER, self.protocol, PORT=str(port))
+            line += ["--member", f"127.0.0.1:{port}"]
+        self.launch("proxy", shlex.join(["proxy", *line]))
+        until(lambda: is_listening(self.metrics) and self.metric("proxy_ready_nodes") == 3, "three members", 60)
 
     def metric(self, name: str) -> float:
-        _, text = fetch(self.metrics, "GET", "/metrics", {})
+        text = fetch(self.metrics, "GET", "/metrics", seconds=30).body.decode()
         return sum(map(float, re.findall(rf"^wardkeep_{name}\b.* (\S+)$", text, re.MULTILINE)))
 
     def send(self, name: str) -> int | str:
@@ -102,7 +63,7 @@ class Site(contextlib.ExitStack):
         verb = "POST" if name.endswith("0") else "GET"
         headers = {"traceparent": f"00-{name}-{'1' * 16}-00"}
         if self.protocol == "http":
-            return fetch(self.address, verb, f"/carts/{name}", headers)[0]
+            return fetch(self.address, verb, f"/carts/{name}", headers=headers, seconds=30).status
         try:
             self.channel.unary_unary(f"/shop.Cart/{verb}")(name.encode(), 30, tuple(headers.items()))
         except grpc.RpcError as error:
@@ -110,13 +71,13 @@ class Site(contextlib.ExitStack):
         return "OK"
 
     def records(self) -> list[Record]:
-        source = ["--proxy", self.metrics] if self.command == "proxy" else []
-        return list(map(json.loads, output("requests", "-o", "jsonl", "-n", str(REQUESTS), *source).splitlines()))
+        source = f"--proxy {self.metrics}" if self.command == "proxy" else ""
+        return list(map(json.loads, self.attempt(f"requests -o jsonl -n {REQUESTS} {source}").stdout.splitlines()))
 
 
-def check_runs(records: list[Record], *, observes: bool) -> int:
+def check_runs(site: Site, records: list[Record], *, observes: bool) -> int:
     """Returns how many attempts were cancelled on their way to a server. Nobody but that server can know it."""
-    runs = collections.Counter(pathlib.Path("runs").read_text().split())
+    runs = collections.Counter(site.read("runs").split())
     unseen = 0
     for record in records:
         endings = [it["ending"] for it in record["attempts"] if it["ending"] != "not_begun"]
@@ -132,14 +93,14 @@ def check(site: Site, *, observes: bool) -> str:
     names = [f"{number + 1:032}" for number in range(REQUESTS)]
     with concurrent.futures.ThreadPoolExecutor(8) as callers:
         statuses = dict(zip(names, callers.map(site.send, names), strict=True))
-    log = pathlib.Path("access.log")
-    wait_for("all counts", lambda: site.metric("requests_total") == log.read_text().count("\n") == REQUESTS)
+    until(lambda: site.metric("requests_total") == site.read("access.log").count("\n") == REQUESTS, "all counts", 60)
 
     records = site.records()
     assert {it["trace_id"]: it["status"][site.protocol] for it in records} == statuses
-    logged = {it["wardkeep.id"]: it["wardkeep.outcome"] for it in map(json.loads, log.read_text().splitlines())}
+    log = site.read("access.log")
+    logged = {it["wardkeep.id"]: it["wardkeep.outcome"] for it in map(json.loads, log.splitlines())}
     assert logged == {it["id"]: it["outcome"] for it in records}
-    unseen = check_runs(records, observes=observes)
+    unseen = check_runs(site, records, observes=observes)
 
     attempts = [it for record in records for it in record["attempts"] if it["ending"] != "not_begun"]
     sent = collections.Counter(it["reason"] for it in attempts)

@@ -10,8 +10,8 @@ import subprocess
 import sys
 import tomllib
 
-from helpers import ROOT
 from jsonschema import Draft7Validator
+from rig import ROOT
 
 WRONG = [
     "copies = 3",

@@ -13,13 +13,16 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
-from helpers import ROOT
+from page import FILE_NAME, Block, blocks, comparable
+from rig import ROOT
+from rig.checks import Failure, until
+from rig.processes import spawn, stop
+from rig.sandbox import new_user_variables
 
 PAGE = ROOT / "docs/tutorials/first-service.md"
 
@@ -29,9 +32,6 @@ SETTLE_TIMEOUT_S = 60
 STOP_TIMEOUT_S = 30
 TCP_LISTEN = "0A"
 
-BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-# The paragraph before a file begins with its name.
-FILE_NAME = re.compile(r"`([\w/]+\.\w+)`")
 # Commands that run until Ctrl-C, in a terminal of their own.
 DAEMON = re.compile(r"cargo run( -- .*)?|wardkeep serve .*")
 ADDRESS = re.compile(r"127\.0\.0\.1:([1-9]\d*)")
@@ -49,20 +49,6 @@ VARYING = [
 ]
 
 
-class Failure(Exception):
-    """The tutorial does not work as it is written."""
-
-
-@dataclass(frozen=True)
-class Block:
-    """Fenced code, and the prose around it."""
-
-    before: str
-    language: str
-    code: str
-    after: str
-
-
 @dataclass(frozen=True)
 class Running:
     """A command that has been started."""
@@ -73,33 +59,13 @@ class Running:
 
     def stop(self) -> int:
         """Presses Ctrl-C if it still runs, and returns the exit code."""
-        if self.process.poll() is None:
-            os.killpg(self.process.pid, signal.SIGINT)
-        try:
-            return self.process.wait(STOP_TIMEOUT_S)
-        except subprocess.TimeoutExpired:
-            os.killpg(self.process.pid, signal.SIGKILL)
-            return self.process.wait()
-
-
-def blocks(page: str) -> Iterator[Block]:
-    parts = BLOCK.split(page)
-    for at in range(0, len(parts) - 1, 3):
-        before, language, code, after = parts[at : at + 4]
-        yield Block(before.strip().split("\n\n")[-1], language, code, " ".join(after.split()))
-
-
-def comparable(output: str) -> list[str]:
-    """The lines without what varies."""
-    lines = [" ".join(line.split()) for line in output.splitlines() if line.strip()]
-    for pattern, replacement in VARYING:
-        lines = [re.sub(pattern, replacement, line) for line in lines]
-    return lines
+        stop(self.process, signal.SIGINT, STOP_TIMEOUT_S, group=True)
+        return self.process.returncode
 
 
 def matches(output: str, shown: str) -> bool:
     """A last line `...` on the page stands for the rest. The order does not count, because either node can win."""
-    printed, wanted = comparable(output), comparable(shown)
+    printed, wanted = comparable(output, VARYING), comparable(shown, VARYING)
     if wanted[-1] == "...":
         wanted.pop()
         del printed[len(wanted) :]
@@ -125,8 +91,7 @@ class Reader:
         self.daemons: list[Running] = []
         self.bin = folder / "installed/bin"
         # A new user has no settings and no certificate.
-        self.env = {key: value for key, value in os.environ.items() if not key.startswith(("WARDKEEP_", "OTEL_"))}
-        self.env |= {
+        self.env = new_user_variables() | {
             "CARGO_INSTALL_ROOT": str(self.bin.parent),
             "PATH": f"{self.bin}{os.pathsep}{os.environ['PATH']}",
             "WARDKEEP_TLS_DIR": str(folder / "tls"),
@@ -174,16 +139,8 @@ class Reader:
         """Starts a command in a process group of its own, so that stopping it also stops what it has started."""
         # The lines of cargo itself are not on the page.
         env = self.env | {"CARGO_TERM_QUIET": "true", "PWD": str(self.cwd)}
-        with log.open("wb") as file:
-            process = subprocess.Popen(
-                ["sh", "-c", f"exec {command}"],
-                cwd=self.cwd,
-                env=env,
-                stdin=subprocess.DEVNULL,
-                stdout=file,
-                stderr=subprocess.STDOUT,
-                start_new_session=True,
-            )
+        log.unlink(missing_ok=True)
+        process = spawn(["sh", "-c", f"exec {command}"], log, cwd=self.cwd, env=env, start_new_session=True)
         return Running(command, process, log)
 
     def run(self, command: str) -> tuple[int, str]:
@@ -200,22 +157,34 @@ class Reader:
         daemon = self.spawn(command, self.folder / f"daemon-{len(self.daemons)}.log")
         self.cleanup.callback(daemon.stop)
         self.daemons.append(daemon)
-        deadline = time.monotonic() + BUILD_TIMEOUT_S
-        while listening(self.ports) <= before:
-            if daemon.process.poll() is not None or time.monotonic() > deadline:
-                raise Failure(f"`{command}` does not listen:\n{daemon.log.read_text(encoding='utf-8')}")
-            time.sleep(0.2)
+
+        def complaint() -> str:
+            return f"`{command}` does not listen:\n{daemon.log.read_text(encoding='utf-8')}"
+
+        def listens() -> bool:
+            if listening(self.ports) - before:
+                return True
+            if daemon.process.poll() is not None:
+                raise Failure(complaint())
+            return False
+
+        until(listens, complaint, BUILD_TIMEOUT_S)
 
     def expect(self, command: str, shown: str, is_right: Callable[[str], bool]) -> None:
         print(f"$ {command}", flush=True)
         code, output = self.run(command)
-        # From here on, because the first run may have had to compile.
-        deadline = time.monotonic() + SETTLE_TIMEOUT_S
-        while code != 0 or not is_right(output):
-            if time.monotonic() > deadline:
-                raise Failure(f"`{command}` exited with {code} and printed:\n{output}\nThe page shows:\n{shown}")
-            time.sleep(0.5)
+
+        def is_right_now() -> bool:
+            nonlocal code, output
             code, output = self.run(command)
+            return code == 0 and is_right(output)
+
+        def complaint() -> str:
+            return f"`{command}` exited with {code} and printed:\n{output}\nThe page shows:\n{shown}"
+
+        # The first run is outside of the time limit, because it may have had to compile.
+        if code != 0 or not is_right(output):
+            until(is_right_now, complaint, SETTLE_TIMEOUT_S, pause=0.5)
         print(output, end="", flush=True)
 
     def stop_first_node(self) -> None:

@@ -9,19 +9,20 @@ Exits with 1 if a step fails.
 
 import argparse
 import ast
-import contextlib
 import os
 import re
 import shutil
 import signal
-import socket
 import subprocess
 import sys
-import tempfile
 import time
 from pathlib import Path
 
-from helpers import ROOT, until
+from page import FILE_NAME, blocks, comparable
+from rig import ROOT
+from rig.checks import check, until
+from rig.processes import kill_all, spawn
+from rig.sandbox import Sandbox
 
 PAGE = ROOT / "docs/tutorials/tutorial.md"
 ADDRESS = "127.0.0.1:8080"
@@ -33,9 +34,6 @@ TOTAL_TIMEOUT_S = 300
 # Far above a hedged request on a busy machine, and far below the front's timeout.
 HEDGED_MS = 2000
 
-BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-# The paragraph before a file begins with its name.
-FILE_NAME = re.compile(r"`([\w/]+\.\w+)`")
 # The paragraph before a block names its terminal. The commands in these two run until Ctrl-C.
 TERMINAL = re.compile(r"[Tt]erminal ([12])")
 UP, LOAD = "1", "2"
@@ -56,39 +54,15 @@ VARYING = [
 ]
 
 
-class Failure(Exception):
-    """The tutorial does not work as it is written."""
-
-
-def check(holds, otherwise):
-    if not holds:
-        raise Failure(otherwise)
-
-
-def comparable(output):
-    """The lines without what varies."""
-    lines = [" ".join(line.split()) for line in output.splitlines() if line.strip()]
-    for pattern, replacement in VARYING:
-        lines = [re.sub(pattern, replacement, line) for line in lines]
-    return lines
-
-
 def matches(output, shown):
     """The page may leave out lines, and the end of a line after `...`. Wards can start in any order."""
-    printed = comparable(output)
-    for line in comparable(shown):
+    printed = comparable(output, VARYING)
+    for line in comparable(shown, VARYING):
         found = [it for it in printed if it == line or (line.endswith(" ...") and it.startswith(line[:-3]))]
         if not found:
             return False
         printed.remove(found[0])
     return True
-
-
-def read(file):
-    """A file of a process, which may have ended."""
-    with contextlib.suppress(OSError):
-        return file.read_bytes()
-    return b""
 
 
 class Terminal:
@@ -109,77 +83,54 @@ class Terminal:
         return self.process.wait(STOP_TIMEOUT_S)
 
 
-class Reader:
+class Reader(Sandbox):
     """Types what the page says."""
 
-    def __init__(self, folder, wardkeep):
-        self.folder = self.cwd = folder
+    def __init__(self, wardkeep):
+        super().__init__("wardkeep-tutorial-")
+        self.cwd = self.dir
         self.terminals = {}
         # The last command, its exit code and its output.
         self.command, self.code, self.output = "", 0, ""
-        (folder / "bin").mkdir()
-        (folder / "bin/wardkeep").symlink_to(wardkeep)
-        # A new user has no settings and no certificate.
-        self.env = {key: value for key, value in os.environ.items() if not key.startswith("OTEL_")}
-        for key in [key for key in self.env if key.startswith("WARDKEEP_") and key != "WARDKEEP_CI_RUN"]:
-            del self.env[key]
-        self.env |= {
-            "PATH": f"{folder / 'bin'}{os.pathsep}{os.environ['PATH']}",
-            "WARDKEEP_TLS_DIR": str(folder / "tls"),
-            "XDG_STATE_HOME": str(folder / "state"),
-            # Each process inherits this, which is how `processes` finds them.
-            "TUTORIAL_RUN": str(folder),
-        }
+        (self.dir / "bin").mkdir()
+        (self.dir / "bin/wardkeep").symlink_to(wardkeep)
+        self.env["PATH"] = f"{self.dir / 'bin'}{os.pathsep}{os.environ['PATH']}"
+        self.callback(self.kill_all)
 
-    def processes(self, program=""):
-        """The PIDs of what this reader has started, directly or not, with `program` in its command line."""
-        mark = f"TUTORIAL_RUN={self.folder}".encode()
-        ours = [it for it in Path("/proc").glob("[0-9]*") if mark in read(it / "environ").split(b"\0")]
-        return {int(it.name) for it in ours if program.encode() in read(it / "cmdline")}
+    def copies(self, program):
+        return set(self.pids(program))
 
     def kill_all(self):
-        for pid in self.processes():
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGKILL)
-        until(lambda: not self.processes(), lambda: f"cannot kill {self.processes()}", STOP_TIMEOUT_S)
+        kill_all(self.pids())
+        self.await_no_processes(STOP_TIMEOUT_S)
 
     def follow(self, section):
         for terminal in self.terminals.values():
             terminal.seen += len(terminal.lines())
-        parts = BLOCK.split(section)
         terminal = None
-        for at in range(0, len(parts) - 1, 3):
-            before, language, code = parts[at].strip().split("\n\n")[-1], *parts[at + 1 : at + 3]
+        for block in blocks(section):
             # Output right after a command is in the terminal of that command.
-            if before:
-                terminal = named[1] if (named := TERMINAL.search(before)) else None
-            if language == "sh" and terminal:
-                self.start(terminal, code.strip())
-            elif language == "sh":
-                self.type(code.splitlines())
-            elif language == "text":
-                self.expect(terminal, code)
+            if block.before:
+                terminal = named[1] if (named := TERMINAL.search(block.before)) else None
+            if block.language == "sh" and terminal:
+                self.start(terminal, block.code.strip())
+            elif block.language == "sh":
+                self.type(block.code.splitlines())
+            elif block.language == "text":
+                self.expect(terminal, block.code)
             else:
-                name = FILE_NAME.match(before)
-                check(name, f"this block is no command, no output and no file:\n{code}")
-                (self.cwd / name[1]).write_text(code, encoding="utf-8")
+                name = FILE_NAME.match(block.before)
+                check(name, f"this block is no command, no output and no file:\n{block.code}")
+                (self.cwd / name[1]).write_text(block.code, encoding="utf-8")
 
-    def spawn(self, command, log):
-        with log.open("wb") as file:
-            return subprocess.Popen(
-                ["sh", "-c", command],
-                cwd=self.cwd,
-                env=self.env,
-                stdin=subprocess.DEVNULL,
-                stdout=file,
-                stderr=subprocess.STDOUT,
-                start_new_session=True,
-            )
+    def open_shell(self, command, log):
+        log.unlink(missing_ok=True)
+        return spawn(["sh", "-c", command], log, cwd=self.cwd, env=self.env, start_new_session=True)
 
     def start(self, terminal, command):
         print(f"$ {command}", flush=True)
-        log = self.folder / f"terminal-{terminal}.log"
-        self.terminals[terminal] = Terminal(self.spawn(f"exec {command}", log), log)
+        log = self.dir / f"terminal-{terminal}.log"
+        self.terminals[terminal] = Terminal(self.open_shell(f"exec {command}", log), log)
 
     def check_terminals(self):
         for name, terminal in self.terminals.items():
@@ -188,8 +139,8 @@ class Reader:
     def run(self, command):
         # Without this project's `up`, a command would go to whatever has the usual port.
         self.check_terminals()
-        log = self.folder / "command.log"
-        self.command, self.code = command, self.spawn(command, log).wait(STEP_TIMEOUT_S)
+        log = self.dir / "command.log"
+        self.command, self.code = command, self.open_shell(command, log).wait(STEP_TIMEOUT_S)
         self.output = log.read_text(encoding="utf-8")
 
     def type(self, commands):
@@ -238,25 +189,25 @@ class Reader:
 
 
 def freeze(reader, section):
-    before = reader.processes("prices.py")
+    before = reader.copies("prices.py")
     reader.follow(section)
     slowest = reader.check_replies()
     check(slowest < HEDGED_MS, f"a request took {slowest} ms")
 
     def is_replaced():
-        now = reader.processes("prices.py")
+        now = reader.copies("prices.py")
         return len(now) == len(before) and len(now - before) == 1
 
-    until(is_replaced, lambda: f"the copies were {before}, and are {reader.processes('prices.py')}", STEP_TIMEOUT_S)
+    until(is_replaced, lambda: f"the copies were {before}, and are {reader.copies('prices.py')}", STEP_TIMEOUT_S)
     print(f"hedged: the slowest request took {slowest} ms, and the frozen copy was replaced")
 
 
 def deploy(reader, section):
-    before = reader.processes("prices.py")
+    before = reader.copies("prices.py")
     reader.follow(section)
     reader.check_replies()
     until(
-        lambda: reader.processes("prices.py") == before,
+        lambda: reader.copies("prices.py") == before,
         lambda: "other copies run than before the deploy",
         STEP_TIMEOUT_S,
     )
@@ -264,9 +215,9 @@ def deploy(reader, section):
 
 
 def outage(reader, section):
-    before = reader.processes("front.py") | reader.processes("prices.py")
+    before = reader.copies("front.py") | reader.copies("prices.py")
     reader.follow(section)
-    check(reader.processes("front.py") | reader.processes("prices.py") == before, "a copy was restarted")
+    check(reader.copies("front.py") | reader.copies("prices.py") == before, "a copy was restarted")
     # The first of these reports may still have a request from the outage.
     reader.await_report()
     load = reader.terminals[LOAD]
@@ -280,7 +231,7 @@ def stop(reader, section):
     up = reader.terminals[UP]
     reader.terminals[LOAD].stop()
     check(up.stop() == 0, f"`wardkeep up` did not stop cleanly:\n{up.output()}")
-    until(lambda: not reader.processes(), lambda: f"still running: {reader.processes()}", STOP_TIMEOUT_S)
+    reader.await_no_processes(STOP_TIMEOUT_S)
     printed = up.log.read_text(encoding="utf-8")
     check("Traceback" not in printed, f"the reader sees a traceback:\n{printed}")
 
@@ -295,18 +246,14 @@ RESULTS = {
 
 
 def follow_page(wardkeep):
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        page = PAGE.read_text(encoding="utf-8").replace(ADDRESS, f"127.0.0.1:{free.getsockname()[1]}")
-    _, *parts = re.split(r"^## (?:\d+\. )?(.*)$", page, flags=re.MULTILINE)
-    sections = dict(zip(parts[::2], parts[1::2], strict=True))
-    check(RESULTS.keys() <= sections.keys(), f"the page lacks the sections {RESULTS.keys() - sections.keys()}")
-    with tempfile.TemporaryDirectory(prefix="wardkeep-tutorial-") as folder:
-        reader = Reader(Path(folder).resolve(), wardkeep)
-        try:
-            for title, section in sections.items():
-                RESULTS.get(title, Reader.follow)(reader, section)
-        finally:
-            reader.kill_all()
+    with Reader(wardkeep) as reader:
+        page = PAGE.read_text(encoding="utf-8").replace(ADDRESS, reader.reserve_address())
+        _, *parts = re.split(r"^## (?:\d+\. )?(.*)$", page, flags=re.MULTILINE)
+        sections = dict(zip(parts[::2], parts[1::2], strict=True))
+        check(RESULTS.keys() <= sections.keys(), f"the page lacks the sections {RESULTS.keys() - sections.keys()}")
+
+        for title, section in sections.items():
+            RESULTS.get(title, Reader.follow)(reader, section)
 
 
 def main():
@@ -323,7 +270,7 @@ def main():
         follow_page(Path(wardkeep).resolve())
         took = time.monotonic() - begun
         check(took < TOTAL_TIMEOUT_S, f"the reader has to wait for {took:.0f} s")
-    except (Failure, AssertionError, subprocess.SubprocessError) as failure:
+    except (AssertionError, subprocess.SubprocessError) as failure:
         print(f"tutorial: {failure}", file=sys.stderr)
         return 1
     print(f"tutorial: every step works as it is written, in {took:.0f} s")

@@ -5,21 +5,19 @@ python3 testing/steps/up/troubles.py WARDKEEP
 """
 
 import collections
-import contextlib
 import json
 import os
 import pathlib
+import re
 import signal
-import socket
-import subprocess
 import sys
-import tempfile
-import threading
 import time
-from collections.abc import Iterator
-from dataclasses import dataclass, field
 
 import grpc
+from rig.checks import until
+from rig.fleet import Fleet
+from rig.load import Load
+from rig.processes import memory_kib, variables_of
 
 # The reply has the request in field 1, and the time in field 2. Each Put is noted.
 APP = r"""
@@ -42,13 +40,6 @@ WARDKEEP = os.path.abspath(sys.argv[1])
 RATE = 100
 
 
-@dataclass
-class Up:
-    process: "subprocess.Popen[str]"
-    channel: grpc.Channel
-    pids: list[int] = field(default_factory=list)
-
-
 def connect(address: str) -> grpc.Channel:
     return grpc.insecure_channel(address, options=[("grpc.enable_http_proxy", 0)])
 
@@ -61,43 +52,37 @@ def request(number: int) -> bytes:
     return b"\x0a\x14%020d" % number
 
 
-def read_pids(up: Up) -> None:
-    for line in up.process.stdout or []:
-        if " | pid " in line:
-            up.pids.append(int(line.split()[-1]))
+class Up(Fleet):
+    def start(self, *flags: str) -> None:
+        self.write("app.py", APP)
+        begun = time.monotonic()
+        self.pid = self.up("--copies", "3", "--listen", "127.0.0.1:0", *flags, "--", sys.executable, "app.py").pid
+        self.channel = connect(self.entrance())
+
+        def answers() -> bool:
+            return len(self.copies()) >= 3 and not stub(self.channel, "Get").future(request(0)).exception()
+
+        until(answers, "the start", begun + 60 - time.monotonic(), pause=0.02)
+        print(f"three copies answer after {time.monotonic() - begun:.1f} s", flush=True)
+
+    def copies(self) -> list[int]:
+        """The PID of each copy that has started."""
+        return [int(pid) for pid in re.findall(r" \| pid (\d+)\n", self.read("up.log"))]
 
 
-@contextlib.contextmanager
-def start(*flags: str) -> Iterator[Up]:
-    command = [WARDKEEP, "up", "--copies", "3", "--listen", "127.0.0.1:0", *flags, "--", sys.executable, "app.py"]
-    begun = time.monotonic()
-    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as process:
-        try:
-            assert process.stdout
-            up = Up(process, connect(process.stdout.readline().split()[1]))
-            threading.Thread(target=read_pids, args=[up], daemon=True).start()
-            while len(up.pids) < 3 or stub(up.channel, "Get").future(request(0)).exception():
-                assert time.monotonic() < begun + 60, "it does not start"
-                time.sleep(0.02)
-            print(f"three copies answer after {time.monotonic() - begun:.1f} s", flush=True)
-            yield up
-        finally:
-            process.terminate()
-
-
-class Load(contextlib.AbstractContextManager["Load"]):
+class Calls(Load):
     """Calls at a fixed rate. One in ten is a Put."""
 
-    def __init__(self, channel: grpc.Channel) -> None:
+    def __init__(self, up: Up) -> None:
+        super().__init__()
+        self.up = up
         self.times: list[float] = []
         self.ends: collections.Counter[str] = collections.Counter()
-        self.stop = threading.Event()
-        self.thread = threading.Thread(target=self.run, args=[channel])
-        self.thread.start()
+        self.add(self.run, up.channel)
 
     def run(self, channel: grpc.Channel) -> None:
         begun, calls = time.monotonic(), list["grpc.Future[bytes]"]()
-        while not self.stop.wait(begun + len(calls) / RATE - time.monotonic()):
+        while not self.is_over.wait(begun + len(calls) / RATE - time.monotonic()):
             calls.append(self.call(channel, "Get" if len(calls) % 10 else "Put"))
         for call in calls:
             call.exception()
@@ -115,25 +100,22 @@ class Load(contextlib.AbstractContextManager["Load"]):
         call.add_done_callback(ended)
         return call
 
-    def __exit__(self, *_: object) -> None:
-        self.stop.set()
-        self.thread.join()
-
     def check(self, what: str) -> None:
         print(f"{what}: {dict(sorted(self.ends.items()))}", flush=True)
-        notes = pathlib.Path("notes").read_text().split()
+        notes = (self.up.dir / "notes").read_text().split()
         assert not self.ends["Get failed"] + self.ends["Get wrong"], "a read has failed"
         assert len(notes) == len(set(notes)), "a write has run twice"
 
 
 def tail_with_pauses(up: Up, what: str) -> float:
-    with Load(up.channel) as load:
+    paused = up.copies()[0]
+    with Calls(up) as load:
         time.sleep(3)
         load.times.clear()
         for _ in range(40):
-            os.kill(up.pids[0], signal.SIGSTOP)
+            os.kill(paused, signal.SIGSTOP)
             time.sleep(0.2)
-            os.kill(up.pids[0], signal.SIGCONT)
+            os.kill(paused, signal.SIGCONT)
             time.sleep(0.8)
     tail = sorted(load.times)[len(load.times) * 999 // 1000]
     load.check(f"one copy pauses, {what}: p99.9 {tail * 1000:.0f} ms")
@@ -141,10 +123,10 @@ def tail_with_pauses(up: Up, what: str) -> float:
 
 
 def bad_release(up: Up) -> None:
-    with Load(up.channel) as load:
-        pathlib.Path("app.py").write_text(APP.replace("return request +", "return request[:-1] + b'x' +"))
-        deploy = subprocess.run([WARDKEEP, "deploy", "app", "-y"], capture_output=True, text=True, check=False)
-        pathlib.Path("app.py").write_text(APP)
+    with Calls(up) as load:
+        up.write("app.py", APP.replace("return request +", "return request[:-1] + b'x' +"))
+        deploy = up.attempt("deploy app -y")
+        up.write("app.py", APP)
     assert deploy.returncode == 1 and "by the numbers of their fields" in deploy.stdout, deploy
     load.check("a bad release is stopped")
 
@@ -163,33 +145,24 @@ def cpu_per_call(pid: int, channel: grpc.Channel) -> float:
 
 
 def cost(up: Up) -> None:
-    members = []
-    for pid in up.pids:
-        variables = pathlib.Path(f"/proc/{pid}/environ").read_text().split("\0")
-        members += [it.split("=")[1] for it in variables if it.startswith("WARDKEEP_ADDRESS=")]
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        address = f"127.0.0.1:{free.getsockname()[1]}"
-    command = [WARDKEEP, "proxy", "--listen", address, "--safe", "Get", "--member", ",".join(members)]
-    with subprocess.Popen(command, stderr=subprocess.DEVNULL) as proxy:
-        try:
-            both = [(up.process.pid, up.channel), (proxy.pid, connect(address))]
-            rounds = [[round(cpu_per_call(*one)) for one in both] for _ in range(4)][1:]
-        finally:
-            proxy.terminate()
+    members = ",".join(variables_of(pid)["WARDKEEP_ADDRESS"] for pid in up.copies())
+    address = up.serve("proxy", f"proxy --safe Get --member {members}")
+    with connect(address) as channel:
+        both = [(up.pid, up.channel), (up.daemons["proxy"].pid, channel)]
+        rounds = [[round(cpu_per_call(*one)) for one in both] for _ in range(4)][1:]
+    up.stop("proxy")
+
     ratios = sorted(ours / alone for ours, alone in rounds)
     print(f"CPU for a call in µs, up and the proxy alone: {json.dumps(rounds)}, {ratios[1]:.2f} times", flush=True)
 
 
-with tempfile.TemporaryDirectory() as folder, contextlib.chdir(folder):
-    os.environ["WARDKEEP_TLS_DIR"] = folder
-    os.environ.pop("WARDKEEP_SUPERVISOR", None)
-    pathlib.Path("app.py").write_text(APP)
-    with start() as plain:
-        without = tail_with_pauses(plain, "without hedging")
-    with start("--safe", "*/Get*") as hedged:
-        time.sleep(5)
-        resident = pathlib.Path(f"/proc/{hedged.process.pid}/statm").read_text().split()[1]
-        print(f"idle: {int(resident) * os.sysconf('SC_PAGESIZE') / 2**20:.1f} MiB", flush=True)
-        print(f"with hedging, p99.9 is {tail_with_pauses(hedged, 'with hedging') / without:.2f} times that without")
-        cost(hedged)
-        bad_release(hedged)
+with Up(WARDKEEP) as plain:
+    plain.start()
+    without = tail_with_pauses(plain, "without hedging")
+with Up(WARDKEEP) as hedged:
+    hedged.start("--safe", "*/Get*")
+    time.sleep(5)
+    print(f"idle: {memory_kib(hedged.pid, 'VmRSS') / 1024:.1f} MiB", flush=True)
+    print(f"with hedging, p99.9 is {tail_with_pauses(hedged, 'with hedging') / without:.2f} times that without")
+    cost(hedged)
+    bad_release(hedged)
