@@ -27,7 +27,7 @@
 //!   succeeds.
 //! * **Each start keeps the order** of `rest_for_one` groups and of [`WardRules::after`].
 //! * **Results are judged among [`Siblings`].** The host feeds them, and has the steward
-//!   [replace](Steward::replace) a ward that they convict.
+//!   [replace](Steward::replace) a ward that is an outlier.
 //! * **The steward suspects itself first.** Time in which the steward was late does not count as silence of a
 //!   node. If most nodes fall silent together, all of them get twice the time.
 //!

@@ -1,9 +1,9 @@
-//! Finds the one that fails where its siblings succeed: a copy of a program, or a ward among its namesakes.
+//! Finds the one that fails where its siblings succeed: a copy of a program, or a ward among its replicas.
 //!
 //! A verdict takes two steps. A member is *suspected* as soon as its latest calls are clearly worse than those of its
-//! siblings to the same methods. That may be chance, the beginning of an outage, or one caller's bad requests. So it is
-//! *convicted* only by calls after that moment, which it and its siblings get at the same time. If most of them fail,
-//! the cause is shared, and nobody is convicted. Latency counts only for calls that started after that moment.
+//! siblings to the same methods. That may be chance, the beginning of an outage, or one caller's bad requests. So it
+//! becomes an *outlier* only by calls after that moment, which it and its siblings get at the same time. If most of them
+//! fail, the cause is shared, and there is no outlier. Latency counts only for calls that started after that moment.
 //! Otherwise a member that has just restarted would look fast, because only its short polls have finished.
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
@@ -19,10 +19,10 @@ const MAX_METHODS: usize = 64;
 const HALF_LIFE: Duration = Duration::from_secs(60);
 const MEMORY_CALLS: f64 = 200.0;
 
-/// Bad calls, and the G statistic, that a suspicion and a conviction need. Chance gives a G of 14 once in 10,000
+/// Bad calls, and the G statistic, that a suspect and an outlier need. Chance gives a G of 14 once in 10,000
 /// comparisons, and one of 30 once in 40 million.
 const SUSPICION: (f64, f64) = (3.0, 14.0);
-const CONVICTION: (f64, f64) = (2.0, 30.0);
+const OUTLIER_PROOF: (f64, f64) = (2.0, 30.0);
 
 /// A member is clearly worse if its share of bad calls is this many times that of its siblings.
 const CLEARLY: f64 = 4.0;
@@ -36,13 +36,13 @@ pub fn slow_after(usual: Duration) -> Duration {
 /// The factor by which one call moves the running median.
 const MEDIAN_STEP: f64 = 1.05;
 
-/// Siblings come back from a shared outage one after the other. Nobody is convicted for this long after it.
+/// Siblings come back from a shared outage one after the other. Nobody becomes an outlier for this long after it.
 const CALM_AFTER_SHARED: Duration = Duration::from_secs(10);
 
 /// A member that is much newer than its siblings may be slow for this long, while it warms up.
 const WARM_UP: Duration = Duration::from_secs(60);
 
-/// A replacement that is convicted within this time is not replaced again.
+/// A replacement that becomes an outlier within this time is not replaced again.
 const HEIR_FOR: Duration = Duration::from_secs(600);
 
 /// A suspicion ends after this many calls without proof, or this long after the last bad call.
@@ -75,7 +75,7 @@ impl Symptom {
     }
 }
 
-/// Why a member is suspected or convicted. Only calls to the methods on which it is worse count.
+/// Why a member is a suspect or an outlier. Only calls to the methods on which it is worse count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Evidence {
@@ -111,7 +111,7 @@ pub enum Standing {
     Suspected(Evidence),
     /// It should be replaced.
     Convicted(Evidence),
-    /// It is convicted, and so was the member that it has replaced. Another replacement would not help.
+    /// It is an outlier, and so was the member that it has replaced. Another replacement would not help.
     Hopeless(Evidence),
 }
 
@@ -190,7 +190,7 @@ struct Member {
 #[derive(Debug)]
 struct Trial<K> {
     evidence: Evidence,
-    is_convicted: bool,
+    is_outlier: bool,
     began: Time,
     /// When the trial began, or the bad calls began again.
     since: Time,
@@ -202,9 +202,9 @@ struct Trial<K> {
 }
 
 impl<K> Trial<K> {
-    fn new(now: Time, evidence: Evidence, is_convicted: bool) -> Self {
+    fn new(now: Time, evidence: Evidence, is_outlier: bool) -> Self {
         let calls = BTreeMap::new();
-        Self { evidence, is_convicted, began: now, since: now, last_bad: now, good_since: 0.0, calls }
+        Self { evidence, is_outlier, began: now, since: now, last_bad: now, good_since: 0.0, calls }
     }
 }
 
@@ -223,7 +223,7 @@ pub struct Siblings<K> {
     tolerated: f64,
     members: BTreeMap<K, Member>,
     trials: BTreeMap<K, Trial<K>>,
-    /// Members that have replaced a convicted one, and when.
+    /// Members that have replaced an outlier, and when.
     heirs: BTreeMap<K, Time>,
     /// By method: calls that take longer are slow. In seconds.
     slow_after: BTreeMap<Arc<str>, f64>,
@@ -274,7 +274,7 @@ impl<K: Clone + Ord> Siblings<K> {
     }
 
     /// Records how long one call took. If it was not `answered`, it would have taken longer. Only members whose calls
-    /// are timed can be convicted of slowness.
+    /// are timed can be outliers for slowness.
     pub fn timed(&mut self, now: Time, member: &K, method: &str, took: Duration, answered: bool) {
         let seconds = took.as_secs_f64().max(1e-6);
         if let Some(Method { median, .. }) = self.method(now, member, method)
@@ -335,7 +335,7 @@ impl<K: Clone + Ord> Siblings<K> {
         }
         // Calls that fail have no time, so they would never end a suspicion of slowness.
         let gives_way = |trial: &Trial<K>| {
-            symptom == Symptom::Failures && trial.evidence.symptom != symptom && !trial.is_convicted
+            symptom == Symptom::Failures && trial.evidence.symptom != symptom && !trial.is_outlier
         };
         if count.bad > 0.0 && self.trials.get(member).is_none_or(gives_way) {
             self.suspect(now, member, symptom);
@@ -373,7 +373,7 @@ impl<K: Clone + Ord> Siblings<K> {
             return false;
         }
         let slow = self.trials.iter().filter(|(_, trial)| trial.evidence.symptom == Symptom::Slowness);
-        let least_proven = slow.min_by_key(|(_, trial)| trial.is_convicted).map(|(member, _)| member.clone());
+        let least_proven = slow.min_by_key(|(_, trial)| trial.is_outlier).map(|(member, _)| member.clone());
         least_proven.is_some_and(|member| self.trials.remove(&member).is_some())
     }
 
@@ -409,7 +409,7 @@ impl<K: Clone + Ord> Siblings<K> {
         }
     }
 
-    /// Convicts or acquits suspects. Call it about ten times a second, or after each batch of calls.
+    /// Decides which suspects are outliers. Call it about ten times a second, or after each batch of calls.
     pub fn judge(&mut self, now: Time) {
         self.measure_slowness();
         self.heirs.retain(|heir, at| now.saturating_sub(*at) < HEIR_FOR || self.trials.contains_key(heir));
@@ -438,7 +438,7 @@ impl<K: Clone + Ord> Siblings<K> {
             Finding::Shared => true,
             Finding::Nothing => is_complete && own.calls * accused >= 16.0,
         };
-        let is_proven = matches!(finding, Finding::Worse(evidence, g) if evidence.own.0 as f64 >= CONVICTION.0 && g >= CONVICTION.1);
+        let is_proven = matches!(finding, Finding::Worse(evidence, g) if evidence.own.0 as f64 >= OUTLIER_PROOF.0 && g >= OUTLIER_PROOF.1);
         match finding {
             Finding::Worse(evidence, _) if is_proven && self.is_ripe(now, suspect, trial) => {
                 self.trials.insert(suspect.clone(), Trial::new(now, evidence, true));
@@ -490,7 +490,7 @@ impl<K: Clone + Ord> Siblings<K> {
     pub fn standing(&self, member: &K) -> Standing {
         match self.trials.get(member) {
             None => Standing::Good,
-            Some(trial) if !trial.is_convicted => Standing::Suspected(trial.evidence),
+            Some(trial) if !trial.is_outlier => Standing::Suspected(trial.evidence),
             Some(trial) if self.heirs.contains_key(member) => Standing::Hopeless(trial.evidence),
             Some(trial) => Standing::Convicted(trial.evidence),
         }
@@ -501,7 +501,7 @@ impl<K: Clone + Ord> Siblings<K> {
         self.trials.keys()
     }
 
-    /// Notes that `heir` takes the place of a convicted member. It begins without a record, also if it has the same
+    /// Notes that `heir` takes the place of an outlier. It begins without a record, also if it has the same
     /// name.
     pub fn replaces(&mut self, now: Time, heir: K) {
         self.remove(&heir);

@@ -110,12 +110,12 @@ impl Fleet {
         }
     }
 
-    /// Restarts the wards that fail where their namesakes succeed, as far as the steward allows.
+    /// Restarts the wards that fail where their replicas succeed, as far as the steward allows.
     pub(crate) fn replace_failing_wards(&mut self) {
         let now = self.now();
-        for (ward, cause) in self.namesakes.convicted(now, &self.nodes, &self.steward) {
+        for (ward, cause) in self.outliers.due_for_restart(now, &self.nodes, &self.steward) {
             if self.nodes.get(&ward.node).is_some_and(|node| node.info.observes) {
-                self.namesakes.left_running(&ward);
+                self.outliers.left_running(&ward);
                 let text = format!("would have restarted it without --observe: {}", cause.reason);
                 self.add_event(new_event(v1::EventKind::Steward, &ward.node, &ward.ward, text));
                 continue;
@@ -126,7 +126,7 @@ impl Fleet {
                 _ => None,
             });
             if let Some(incarnation) = stopped {
-                self.namesakes.replaced(now, &ward);
+                self.outliers.replaced(now, &ward);
                 self.tally.ward_replaced();
                 self.outbox.intend(self.ward_intent(CommandKind::Restart, &ward, incarnation, &cause));
                 let text =

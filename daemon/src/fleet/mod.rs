@@ -10,7 +10,7 @@
 //! * [`names`], [`rollout`], [`restarts`], [`launchers`]: what goes on with nodes and wards.
 //! * [`reconcile`]: what a node did while it was disconnected, and orders that were lost with a session.
 //! * [`fatal_requests`]: which requests have killed processes.
-//! * [`namesakes`]: which wards fail calls that they answer on other nodes.
+//! * [`outliers`]: which wards fail calls that they answer on other nodes.
 //! * [`outbox`]: holds decisions until they are on disk.
 //! * [`node_record`], [`view`], [`snapshots`], [`tally`], [`proxies`]: what operators, clients and monitoring systems see.
 
@@ -28,9 +28,9 @@ pub(crate) mod launchers;
 pub(crate) mod memory_growth;
 pub(crate) mod messages;
 pub(crate) mod names;
-pub(crate) mod namesakes;
 pub(crate) mod node_record;
 pub(crate) mod outbox;
+pub(crate) mod outliers;
 pub(crate) mod proxies;
 pub(crate) mod reconcile;
 pub(crate) mod requests;
@@ -68,9 +68,9 @@ use crate::{
         fatal_requests::FatalRequests,
         messages::{FleetMessage, Measured},
         names::Names,
-        namesakes::Namesakes,
         node_record::{NodeRecord, take_where},
         outbox::{Effect, Outbox},
+        outliers::Outliers,
         restarts::PendingRestarts,
         rollout::Rollouts,
         snapshots::Snapshots,
@@ -132,7 +132,7 @@ impl Fleet {
             deploy_contents: Default::default(),
             next_look_at_deploys: None,
             names: Names::default(),
-            namesakes: Namesakes::default(),
+            outliers: Outliers::default(),
             proxies: Default::default(),
             stalls: Stalls::recall(&state.recent),
             fatal_requests,

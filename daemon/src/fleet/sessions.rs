@@ -183,7 +183,7 @@ impl Fleet {
         let Some(record) = self.nodes.get_mut(node) else { return };
         for (slot, results) in usages.wards.iter().filter_map(|it| Some((it.slot, it.results.as_ref()?))) {
             if let Some((name, known)) = record.name(slot).zip(record.wards.get(&slot)) {
-                self.namesakes.observe(now, &WardId::new(node.clone(), name.clone()), &known.ward, results);
+                self.outliers.observe(now, &WardId::new(node.clone(), name.clone()), &known.ward, results);
             }
         }
         record.apply_usages(usages, self.settings.config.memory_window);

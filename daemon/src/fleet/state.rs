@@ -17,7 +17,7 @@ use crate::{
     deploy::book::Book,
     fleet::{
         errors::ErrorStore, fatal_requests::FatalRequests, launchers::Launchers, messages::SessionId,
-        names::Names, namesakes::Namesakes, node_record::Nodes, outbox::Outbox, proxies::Proxies,
+        names::Names, node_record::Nodes, outbox::Outbox, outliers::Outliers, proxies::Proxies,
         restarts::PendingRestarts, rollout::Rollouts, snapshots::Snapshots, stalls::Stalls, tally::Tally,
     },
     jobs::JobStats,
@@ -63,7 +63,7 @@ pub(crate) struct Fleet {
     pub(crate) deploy_contents: super::deploy_contents::DeployContents,
     pub(crate) next_look_at_deploys: Option<Instant>,
     pub(crate) names: Names,
-    pub(crate) namesakes: Namesakes,
+    pub(crate) outliers: Outliers,
     pub(crate) proxies: Proxies,
     pub(crate) stalls: Stalls,
     pub(crate) fatal_requests: FatalRequests,

@@ -166,7 +166,7 @@ impl Tally {
         }
     }
 
-    /// Counts the restart of a ward that has failed calls which its namesakes answer.
+    /// Counts the restart of a ward that has failed calls which its replicas answer.
     pub(crate) fn ward_replaced(&mut self) {
         count(&mut self.restarts, ["ward", "failing"]);
     }

@@ -25,7 +25,7 @@ pub(crate) fn fleet(supervisor: v1::Supervisor, from: &Fleet, now: Time) -> v1::
         let services = ward.spec.as_ref().map(|spec| spec.services.as_slice()).unwrap_or_default();
         ward.blocked_requests = from.fatal_requests.to_services(services);
         ward.retry = from.steward.retry(view.id).map(|retry| wire::retry_message(retry, now));
-        ward.worse_than_namesakes = from.namesakes.why_kept(view.id, &ward).unwrap_or_default();
+        ward.worse_than_namesakes = from.outliers.why_kept(view.id, &ward).unwrap_or_default();
         (ward.waits_for, ward.waiting_since) = Default::default();
         if let Some((other, since)) = from.steward.waits_for(view.id) {
             ward.set_state(v1::WardState::Starting);

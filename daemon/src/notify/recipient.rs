@@ -26,7 +26,7 @@ const MAX_LINES: usize = 10;
 /// the most problems of one cause.
 const MAX_PROBLEMS: usize = 10_000;
 
-/// A ward that gets a problem this long after its namesakes has a cause of its own.
+/// A ward that gets a problem this long after its replicas has a cause of its own.
 const UNRELATED_AFTER: Duration = Duration::from_secs(60);
 
 /// Stands for all kinds of problems that a service can have. In a crash loop they take turns.
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn a_namesake_that_fails_much_later_is_news() {
+    fn a_replica_that_fails_much_later_is_news() {
         let (mut recipient, start) = (Recipient::default(), Instant::now());
         let down =
             |ward: &str| Finding { kind: "ward_down", subject: About::Ward(ward.into()), text: ward.into() };

@@ -257,7 +257,7 @@ impl Steward {
             count,
             if is_lost { Stage::Waiting { due: now } } else { Stage::Recovered { at: now } },
         );
-        let mut namesakes = BTreeSet::new();
+        let mut replicas = BTreeSet::new();
         for id in &wards {
             let Some(ward) = self.wards.get(id).filter(|ward| ward.phase == Phase::Running) else { continue };
             let ran = seconds(Duration::from_secs(active_now.saturating_sub(ward.since()).as_secs()));
@@ -265,9 +265,9 @@ impl Steward {
             self.note(None, Some(id), What::WardVerdict(Verdict::Healthy), cause);
             let others = self.nodes.keys().map(|node| WardId::new(node.clone(), id.ward.clone()));
             let lost = others.filter(|other| self.wards.get(other).is_some_and(is_quarantined));
-            namesakes.extend(lost.map(|other| self.outermost(&other)));
+            replicas.extend(lost.map(|other| self.outermost(&other)));
         }
-        for unit in namesakes {
+        for unit in replicas {
             if let Some(Retry { tries, due: Some(_) }) = self.retry_of(&unit) {
                 self.set_tries(unit, tries, Stage::Waiting { due: now });
             }

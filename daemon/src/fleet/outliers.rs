@@ -1,6 +1,6 @@
 //! Finds a ward that fails calls which the wards of the same name on other nodes answer. [`Siblings`] has the rule.
 //!
-//! Nodes are unlike on purpose, so slowness and missed deadlines convict nobody here. Neither do the failures of a
+//! Nodes are unlike on purpose, so slowness and missed deadlines make no outlier here. Neither do the failures of a
 //! dependency.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -16,7 +16,7 @@ const INTERVAL: Duration = Duration::from_millis(250);
 
 /// The wards that have had calls, by name.
 #[derive(Default)]
-pub(crate) struct Namesakes {
+pub(crate) struct Outliers {
     services: BTreeMap<Arc<str>, Service>,
     next_judgement: Time,
 }
@@ -31,7 +31,7 @@ struct Service {
     observed: Vec<Arc<str>>,
 }
 
-impl Namesakes {
+impl Outliers {
     /// Takes the calls that a ward has had since it was as `known`.
     pub(crate) fn observe(&mut self, now: Time, id: &WardId, known: &v1::Ward, results: &v1::Results) {
         // Its node is dealing with a bad copy.
@@ -59,12 +59,17 @@ impl Namesakes {
     }
 
     /// The wards to restart now, at most one of each name.
-    pub(crate) fn convicted(&mut self, now: Time, nodes: &Nodes, steward: &Steward) -> Vec<(WardId, Cause)> {
+    pub(crate) fn due_for_restart(
+        &mut self,
+        now: Time,
+        nodes: &Nodes,
+        steward: &Steward,
+    ) -> Vec<(WardId, Cause)> {
         if now < self.next_judgement {
             return Vec::new();
         }
         self.next_judgement = now + INTERVAL;
-        let mut convicted = Vec::new();
+        let mut due = Vec::new();
         self.services.retain(|name, Service { siblings, replacing, observed }| {
             let id = |node: &Arc<str>| WardId::new(node.clone(), name.clone());
             let phase = |node: &Arc<str>| steward.ward(&id(node)).map(|view| view.phase);
@@ -74,7 +79,7 @@ impl Namesakes {
             let is_left = siblings.retain(|node| phase(node) == Some(Phase::Running));
             siblings.judge(now);
             observed.retain(|node| matches!(siblings.standing(node), Standing::Convicted(_)));
-            let convict = |node: &Arc<str>| {
+            let to_restart = |node: &Arc<str>| {
                 if observed.contains(node) {
                     return None;
                 }
@@ -84,13 +89,13 @@ impl Namesakes {
                 let error_id = failure.map(|error| error.id.as_str().into());
                 Some((id(node), Cause { error_id, ..Cause::because(format!("it {evidence}")) }))
             };
-            convicted.extend(siblings.suspects().filter(|_| replacing.is_none()).find_map(convict));
+            due.extend(siblings.suspects().filter(|_| replacing.is_none()).find_map(to_restart));
             is_left || replacing.is_some()
         });
-        convicted
+        due
     }
 
-    /// Notes that a ward is being restarted because it was convicted.
+    /// Notes that a ward is being restarted because it is an outlier.
     pub(crate) fn replaced(&mut self, now: Time, id: &WardId) {
         if let Some(service) = self.services.get_mut(&id.ward) {
             service.siblings.replaces(now, id.node.clone());
@@ -105,7 +110,7 @@ impl Namesakes {
         }
     }
 
-    /// Why a convicted ward is not restarted, for operators.
+    /// Why an outlier is not restarted, for operators.
     pub(crate) fn why_kept(&self, id: &WardId, ward: &v1::Ward) -> Option<String> {
         let service = self.services.get(&id.ward)?;
         match service.siblings.standing(&id.node) {
