@@ -404,11 +404,11 @@ mod tests {
     /// The history is on a slow disk: each write waits until the test sends a message.
     fn outbox() -> (Outbox, std::sync::mpsc::Sender<()>, broadcast::Receiver<Arc<v1::Event>>) {
         let (answer, waits) = std::sync::mpsc::channel();
-        let store = Disk::default().with(move |_| {
+        let store = Disk::default().with(Box::new(move |_| {
             // Fails if the test has ended. The write succeeds, so that the writer can end too.
             let _ = waits.recv();
             Ok(())
-        });
+        }));
         let retention = Retention { max_age: Duration::from_secs(1 << 40), max_bytes: u64::MAX };
         let (history, followers) = (History::start(store, retention, 0), Outbox::followers());
         let follower = followers.subscribe();

@@ -7,13 +7,13 @@ use wardkeep_proto::v1;
 use crate::history::{
     pending::{CommandKind, PendingCommand, tests::intent},
     sql::SqlStore,
-    store::{Away, Change, Filter, KnownNode, Retention, Store, Write},
+    store::{Away, Change, Filter, KnownNode, Retention, Write},
 };
 
 const FOREVER: Retention = Retention { max_age: Duration::from_secs(1 << 40), max_bytes: u64::MAX };
 
 /// A check gets an empty store.
-type Check = fn(&mut dyn Store);
+type Check = fn(&mut SqlStore);
 
 const CHECKS: [(&str, Check); 10] = [
     ("events come back in order, page by page", pages),
@@ -105,21 +105,21 @@ fn event(n: u64, node: &str, ward: &str) -> v1::Event {
     }
 }
 
-fn commit(store: &mut dyn Store, events: impl IntoIterator<Item = v1::Event>) {
+fn commit(store: &mut SqlStore, events: impl IntoIterator<Item = v1::Event>) {
     let events = events.into_iter().map(Arc::new).collect();
     store.commit(&[Arc::new(Write { events, ..Write::default() })]).unwrap();
 }
 
-fn change(store: &mut dyn Store, changes: Vec<Change>) {
+fn change(store: &mut SqlStore, changes: Vec<Change>) {
     store.commit(&[Arc::new(Write { changes, ..Write::default() })]).unwrap();
 }
 
-fn sequences(store: &mut dyn Store, filter: &Filter) -> Vec<u64> {
+fn sequences(store: &mut SqlStore, filter: &Filter) -> Vec<u64> {
     let after = store.locate(filter).unwrap();
     store.page(filter, after, 1_000).unwrap().iter().map(|event| event.sequence).collect()
 }
 
-fn pages(store: &mut dyn Store) {
+fn pages(store: &mut SqlStore) {
     assert!(sequences(store, &Filter::default()).is_empty());
     commit(store, (1..=10).map(|n| event(n, "n", "w")));
     let filter = Filter::default();
@@ -133,9 +133,9 @@ fn pages(store: &mut dyn Store) {
     assert!(store.used().unwrap() > 0);
 }
 
-fn locates(store: &mut dyn Store) {
+fn locates(store: &mut SqlStore) {
     commit(store, (1..=10).map(|n| event(n, "n", "w")));
-    let found = |store: &mut dyn Store, filter| sequences(store, &filter);
+    let found = |store: &mut SqlStore, filter| sequences(store, &filter);
     assert_eq!(found(store, Filter { newest: 2, ..Filter::default() }), [9, 10]);
     assert_eq!(found(store, Filter { newest: 99, after: 7, ..Filter::default() }), [8, 9, 10]);
     assert_eq!(found(store, Filter { since: Some(8_500), ..Filter::default() }), [9, 10]);
@@ -145,7 +145,7 @@ fn locates(store: &mut dyn Store) {
     assert_eq!(store.state(9_000).unwrap().decisions.len(), 2);
 }
 
-fn places(store: &mut dyn Store) {
+fn places(store: &mut SqlStore) {
     let gave_up = v1::Event { kind: v1::EventKind::GroupGaveUp.into(), ..event(6, "m", "w") };
     let other =
         v1::Event { kind: v1::EventKind::GroupGaveUp.into(), group: "h".into(), ..event(7, "m", "w") };
@@ -168,7 +168,7 @@ fn places(store: &mut dyn Store) {
     assert_eq!(sequences(store, &of("nobody", "w", 0)), [1, 6, 8]);
 }
 
-fn intents(store: &mut dyn Store) {
+fn intents(store: &mut SqlStore) {
     let (one, two) = (
         PendingCommand { id: 1, ..intent(CommandKind::Restart, "w", 3) },
         PendingCommand { id: 2, ..intent(CommandKind::Drain, "", 0) },
@@ -182,7 +182,7 @@ fn intents(store: &mut dyn Store) {
     assert_eq!((state.intents, state.last_intent), (vec![two], 2));
 }
 
-fn holds(store: &mut dyn Store) {
+fn holds(store: &mut SqlStore) {
     let ward = ("n".to_owned(), "w".to_owned());
     for quarantined in [true, false] {
         change(store, vec![Change::Hold { ward: ward.clone(), quarantined }]);
@@ -192,7 +192,7 @@ fn holds(store: &mut dyn Store) {
     assert!(store.state(0).unwrap().holds.is_empty());
 }
 
-fn trims(store: &mut dyn Store) {
+fn trims(store: &mut SqlStore) {
     commit(store, (1..=2_000).map(|n| event(n, "n", "w")));
     assert!(!store.trim(&FOREVER, 10_000_000).unwrap());
     let before = store.used().unwrap();
@@ -214,7 +214,7 @@ fn trims(store: &mut dyn Store) {
     assert_eq!(store.state(0).unwrap().last_sequence, 2_000, "no sequence is used twice");
 }
 
-fn repeats(store: &mut dyn Store) {
+fn repeats(store: &mut SqlStore) {
     for _ in 0..2 {
         commit(store, (1..=3).map(|n| event(n, "n", "w")));
         change(store, vec![Change::Open(PendingCommand { id: 1, ..intent(CommandKind::Stop, "w", 3) })]);
@@ -223,7 +223,7 @@ fn repeats(store: &mut dyn Store) {
     assert_eq!(store.state(0).unwrap().intents.len(), 1);
 }
 
-fn nodes(store: &mut dyn Store) {
+fn nodes(store: &mut SqlStore) {
     change(store, vec![attends("b"), attends("a"), attends("c")]);
     let away = |at, for_good| Away { at, for_good };
     let left = |node: &str, away| Change::Away { node: node.into(), away };
@@ -236,7 +236,7 @@ fn nodes(store: &mut dyn Store) {
     assert_eq!(store.state(0).unwrap().nodes, [a, node("b")]);
 }
 
-fn keep_errors(store: &mut dyn Store, ids: impl IntoIterator<Item = u64>) {
+fn keep_errors(store: &mut SqlStore, ids: impl IntoIterator<Item = u64>) {
     let at = |n| i64::try_from(n).unwrap() * 1_000;
     let errors = ids.into_iter().map(|n| (at(n), error(&format!("{n:05}")))).collect();
     store.commit(&[Arc::new(Write { errors, ..Write::default() })]).unwrap();
@@ -246,7 +246,7 @@ fn ids(errors: &[v1::Error]) -> Vec<&str> {
     errors.iter().map(|error| error.id.as_str()).collect()
 }
 
-fn errors(store: &mut dyn Store) {
+fn errors(store: &mut SqlStore) {
     keep_errors(store, [3, 1, 12]);
     keep_errors(store, [1]);
     assert_eq!(ids(&store.errors("0000", 9).unwrap()), ["00001", "00003"]);
@@ -256,7 +256,7 @@ fn errors(store: &mut dyn Store) {
     assert_eq!(ids(&store.state(0).unwrap().errors), ["00003", "00001", "00012"]);
 }
 
-fn trims_errors(store: &mut dyn Store) {
+fn trims_errors(store: &mut SqlStore) {
     commit(store, (1..=10).map(|n| event(n, "n", "w")));
     keep_errors(store, 1..=3_000);
     let age = Retention { max_age: Duration::from_secs(1_000), ..FOREVER };

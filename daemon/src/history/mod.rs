@@ -2,8 +2,8 @@
 //!
 //! The fleet hands each decision over as a [`Write`](store::Write) and acts on it once the write is
 //! confirmed, so every command that a node received can be read here. One thread ([`writer`]) writes
-//! everything that is queued in one transaction, and the fleet never blocks on the disk. Storage engines
-//! implement [`Store`](store::Store).
+//! everything that is queued in one transaction, and the fleet never blocks on the disk. [`sql`] stores
+//! it in either engine.
 
 #[cfg(test)]
 mod conformance;
@@ -16,9 +16,12 @@ pub(crate) mod sql;
 pub(crate) mod store;
 pub(crate) mod writer;
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
-use wardkeep_proto::Error;
+use wardkeep_proto::{Error, sync::Mutex};
 
 use crate::{
     error::{StoreError, SupervisorError},
@@ -73,6 +76,6 @@ pub(crate) async fn open_with(
         what: e.to_string(),
     })?;
     let last_intent = state.last_intent;
-    let start = move |retention| History::start(Box::new(store), retention, last_intent);
+    let start = move |retention| History::start(Arc::new(Mutex::new(store)), retention, last_intent);
     Ok(Opened { start: Box::new(start), state, path })
 }

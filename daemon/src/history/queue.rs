@@ -12,7 +12,10 @@ use chrono::{DateTime, Utc};
 use tokio::sync::Notify;
 use wardkeep_proto::sync::Mutex;
 
-use crate::history::store::{Change, Store, Write};
+use crate::history::{
+    sql::SqlStore,
+    store::{Change, Write},
+};
 
 /// Most writes in one transaction.
 pub(crate) const BATCH: usize = 1_024;
@@ -79,7 +82,7 @@ pub(crate) struct QueuedWrite {
 }
 
 /// A read that waits for the writer, which alone uses the store.
-pub(crate) type ReadRequest = Box<dyn FnOnce(&mut dyn Store, &Shared) + Send>;
+pub(crate) type ReadRequest = Box<dyn FnOnce(&mut SqlStore, &Shared) + Send>;
 
 impl Queue {
     /// Queues a write and returns its ticket.
@@ -117,23 +120,25 @@ impl Queue {
         (writes, ticket)
     }
 
-    /// Removes the writes in flight after they were committed.
-    pub(crate) fn written(&mut self) {
+    /// Removes the writes in flight after they were committed. Returns how many records were dropped so far.
+    pub(crate) fn written(&mut self) -> u64 {
         self.last_stored_before = self.last_stored;
         for written in self.writes.drain(..std::mem::take(&mut self.in_flight)) {
             self.records -= written.write.records();
         }
+        self.dropped
     }
 
     /// Keeps the writes in flight for another attempt after their commit failed. None of them is in the
     /// store, so `last_stored` goes back to its old value. Otherwise every `Close` would have to be kept for
-    /// as long as the disk fails.
-    pub(crate) fn put_back(&mut self) {
+    /// as long as the disk fails. Returns how many records were dropped so far.
+    pub(crate) fn put_back(&mut self) -> u64 {
         self.last_stored = self.last_stored_before;
         // Writes that lost their records in the meantime could not be merged with one in flight.
         let next = std::mem::take(&mut self.in_flight);
         self.merge(next);
         self.make_room();
+        self.dropped
     }
 
     /// Drops the oldest events and errors while too many wait, except those in flight and those of the newest

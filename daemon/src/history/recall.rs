@@ -13,7 +13,8 @@ use crate::{
     error::StoreError,
     history::{
         pending::{CommandKind, Millis, PendingCommand},
-        store::{Filter, State, Store, millis},
+        sql::SqlStore,
+        store::{Filter, State, millis},
     },
 };
 
@@ -27,7 +28,7 @@ const RECENT: Duration = Duration::from_secs(10 * 60);
 const MAX_RECENT: usize = 10_000;
 
 /// Loads everything that a starting supervisor needs.
-pub(crate) fn load(store: &mut dyn Store) -> Result<State, StoreError> {
+pub(crate) fn load(store: &mut SqlStore) -> Result<State, StoreError> {
     let since = |age: Duration| (Utc::now() - age).timestamp_millis();
     let filter = Filter { since: Some(since(RECENT)), newest: MAX_RECENT, ..Filter::default() };
     let after = store.locate(&filter)?;

@@ -20,7 +20,7 @@ use crate::{
         pending::{CommandKind, Millis, PendingCommand},
         store::{
             Away, Change, DECISIONS, Filter, GROUP_EVENTS, KnownNode, MAX_DECISIONS, MAX_ERRORS, Retention,
-            State, Store, Write, error_budget, millis,
+            State, Write, error_budget, millis,
         },
     },
 };
@@ -47,16 +47,27 @@ pub(crate) const EVENT: &str = "at, kind, node, ward, grp, incarnation, text, er
 pub(crate) const INTENT: &str = "aim, node, ward, incarnation, boot, counted, asked, drain_ms, decided_at, due_at, \
     reason, actor, error_id, traceparent, epoch";
 
-/// See the [module](self).
+/// Runs before each commit in a test. The commit fails if it does.
+#[cfg(test)]
+pub(super) type BeforeCommit = Box<dyn FnMut(&[Arc<Write>]) -> Result<(), StoreError> + Send>;
+
+/// See the [module](self). All methods may block.
 pub(crate) struct SqlStore {
     db: Box<dyn Database>,
     /// The size, if the engine does not know it. It is estimated again after a check or a trim.
     estimate: Option<u64>,
+    #[cfg(test)]
+    pub(super) before_commit: Option<BeforeCommit>,
 }
 
 impl SqlStore {
     pub(crate) fn new(db: Box<dyn Database>) -> Self {
-        Self { db, estimate: None }
+        Self {
+            db,
+            estimate: None,
+            #[cfg(test)]
+            before_commit: None,
+        }
     }
 
     /// Opens an SQLite file, or creates it if it does not exist.
@@ -86,10 +97,14 @@ impl SqlStore {
         );
         Ok(self.number(&sql, &[])?.unwrap_or(0))
     }
-}
 
-impl Store for SqlStore {
-    fn commit(&mut self, writes: &[Arc<Write>]) -> Result<(), StoreError> {
+    /// Writes everything or nothing. When it returns `Ok`, the data is durable. After an error the
+    /// same writes may be passed again.
+    pub(crate) fn commit(&mut self, writes: &[Arc<Write>]) -> Result<(), StoreError> {
+        #[cfg(test)]
+        if let Some(before) = &mut self.before_commit {
+            before(writes)?;
+        }
         if failpoint::disk_is_full() {
             return Err(StoreError("the disk is full".into()));
         }
@@ -127,7 +142,8 @@ impl Store for SqlStore {
         Ok(())
     }
 
-    fn state(&mut self, since: Millis) -> Result<State, StoreError> {
+    /// Loads what a starting supervisor needs. Decisions older than `since` are left out.
+    pub(crate) fn state(&mut self, since: Millis) -> Result<State, StoreError> {
         let kinds = DECISIONS.map(|kind| format!("'{}'", word(kind))).join(", ");
         let decisions = format!(
             "SELECT body FROM event WHERE at >= ?1 AND kind IN ({kinds}) ORDER BY sequence DESC LIMIT ?2"
@@ -151,7 +167,9 @@ impl Store for SqlStore {
         })
     }
 
-    fn locate(&mut self, filter: &Filter) -> Result<u64, StoreError> {
+    /// Finds where the events that match `filter` begin, and returns the sequence before the first one. Pass
+    /// it to [`Self::page`].
+    pub(crate) fn locate(&mut self, filter: &Filter) -> Result<u64, StoreError> {
         let mut after = filter.after;
         if let Some(since) = filter.since {
             // With the sum, PostgreSQL looks at the recent events, and not at all others until it meets one of them.
@@ -168,24 +186,36 @@ impl Store for SqlStore {
         Ok(first.map_or(after, |first| first.saturating_sub(1)))
     }
 
-    fn page(&mut self, filter: &Filter, after: u64, limit: usize) -> Result<Vec<v1::Event>, StoreError> {
+    /// Returns the first `limit` events with a sequence above `after` that match the filter's node, ward and
+    /// groups, in order.
+    pub(crate) fn page(
+        &mut self,
+        filter: &Filter,
+        after: u64,
+        limit: usize,
+    ) -> Result<Vec<v1::Event>, StoreError> {
         let (parts, values) = conditions(filter, after, limit);
         self.db.rows(&union("body, sequence", &parts, "ASC"), &as_params(&values), body)
     }
 
-    fn errors(&mut self, id: &str, limit: usize) -> Result<Vec<v1::Error>, StoreError> {
+    /// Returns up to `limit` errors whose ID starts with `id`, ordered by ID.
+    pub(crate) fn errors(&mut self, id: &str, limit: usize) -> Result<Vec<v1::Error>, StoreError> {
         // This is the highest character, so every ID that starts with `id` is below `end`.
         let end = format!("{id}{}", char::MAX);
         let sql = "SELECT body FROM error WHERE id >= ?1 AND id < ?2 ORDER BY id LIMIT ?3";
         self.db.rows(sql, params![id, end, number(limit)], body)
     }
 
-    fn check(&mut self) -> Result<(), StoreError> {
+    /// Checks that the storage is still in place. Fails if, for example, its file was deleted, which writes
+    /// alone would not notice.
+    pub(crate) fn check(&mut self) -> Result<(), StoreError> {
         self.estimate = None;
         self.db.check()
     }
 
-    fn trim(&mut self, retention: &Retention, now: Millis) -> Result<bool, StoreError> {
+    /// Removes a batch of the entries that exceed the retention, but never the newest event. Errors may use
+    /// only a part of the size ([`error_budget`]). Returns whether there is more to remove.
+    pub(crate) fn trim(&mut self, retention: &Retention, now: Millis) -> Result<bool, StoreError> {
         let age = i64::try_from(retention.max_age.as_millis()).unwrap_or(i64::MAX);
         let oldest = now.saturating_sub(age);
         let too_much = self.used()? > retention.max_bytes;
@@ -215,7 +245,8 @@ impl Store for SqlStore {
             || (dropped + errors > 0 && self.used()? > retention.max_bytes))
     }
 
-    fn used(&mut self) -> Result<u64, StoreError> {
+    /// Size of the stored data in bytes.
+    pub(crate) fn used(&mut self) -> Result<u64, StoreError> {
         if let Some(size) = self.db.size()?.or(self.estimate) {
             return Ok(size);
         }

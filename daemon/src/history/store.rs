@@ -1,50 +1,13 @@
-//! The interface between the history and its storage engines, and the records that they store.
+//! The records that the history stores.
 
 use std::sync::Arc;
 
 use wardkeep_proto::v1;
 
-use crate::{
-    error::StoreError,
-    history::pending::{Millis, PendingCommand},
-};
+use crate::history::pending::{Millis, PendingCommand};
 
 /// A ward that is held down: node name and ward name.
 pub(crate) type HoldKey = (String, String);
-
-/// A storage engine for the history. All methods may block, and all are called from one thread.
-pub(crate) trait Store: Send {
-    /// Writes everything or nothing. When it returns `Ok`, the data is durable. After an error the
-    /// same writes may be passed again.
-    fn commit(&mut self, writes: &[Arc<Write>]) -> Result<(), StoreError>;
-
-    /// Loads what a starting supervisor needs. Decisions older than `since` are left out.
-    fn state(&mut self, since: Millis) -> Result<State, StoreError>;
-
-    /// Finds where the events that match `filter` begin, and returns the sequence before the first one. Pass
-    /// it to [`Store::page`].
-    fn locate(&mut self, filter: &Filter) -> Result<u64, StoreError>;
-
-    /// Returns the first `limit` events with a sequence above `after` that match the filter's node, ward and
-    /// groups, in order.
-    fn page(&mut self, filter: &Filter, after: u64, limit: usize) -> Result<Vec<v1::Event>, StoreError>;
-
-    /// Returns up to `limit` errors whose ID starts with `id`, ordered by ID.
-    fn errors(&mut self, id: &str, limit: usize) -> Result<Vec<v1::Error>, StoreError>;
-
-    /// Checks that the storage is still in place. Fails if, for example, its file was deleted, which writes
-    /// alone would not notice.
-    fn check(&mut self) -> Result<(), StoreError> {
-        Ok(())
-    }
-
-    /// Removes a batch of the entries that exceed the retention, but never the newest event. Errors may use
-    /// only a part of the size ([`error_budget`]). Returns whether there is more to remove.
-    fn trim(&mut self, retention: &Retention, now: Millis) -> Result<bool, StoreError>;
-
-    /// Size of the stored data in bytes.
-    fn used(&mut self) -> Result<u64, StoreError>;
-}
 
 /// A write that is stored as a whole before any of it is acted on.
 #[derive(Clone, Debug, Default)]
@@ -124,7 +87,7 @@ pub(crate) struct State {
     pub(crate) nodes: Vec<KnownNode>,
     /// The newest [`MAX_ERRORS`] errors, oldest first.
     pub(crate) errors: Vec<v1::Error>,
-    /// Events of the last 10 minutes, oldest first. Engines leave this empty.
+    /// Events of the last 10 minutes, oldest first. The store leaves this empty.
     pub(crate) recent: Vec<v1::Event>,
 }
 
@@ -176,7 +139,7 @@ pub(crate) const GROUP_EVENTS: [v1::EventKind; 3] =
 
 impl Filter {
     /// Whether an event matches the filter's node, ward and groups. Events without a node are the
-    /// supervisor's own and always match. (Engines may use an index instead.)
+    /// supervisor's own and always match. (The store uses an index instead.)
     pub(crate) fn matches(&self, event: &v1::Event) -> bool {
         if self.node.is_empty() || event.node.is_empty() {
             return true;

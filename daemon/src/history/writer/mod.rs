@@ -23,7 +23,8 @@ use crate::{
     error::StoreError,
     history::{
         queue::{Failing, Progress, Queue, ReadRequest, Shared},
-        store::{Filter, Retention, Store, Write},
+        sql::SqlStore,
+        store::{Filter, Retention, Write},
     },
 };
 
@@ -70,7 +71,7 @@ pub(crate) struct Reader {
 impl History {
     /// Starts the writer on its own thread. `last_intent` is the highest ID of a pending command in the
     /// store.
-    pub(crate) fn start(store: Box<dyn Store>, retention: Retention, last_intent: u64) -> Self {
+    pub(crate) fn start(store: Arc<Mutex<SqlStore>>, retention: Retention, last_intent: u64) -> Self {
         let (history, writer) = Self::new(store, retention, last_intent);
         let run = move || match runtime::Builder::new_current_thread().enable_time().build() {
             Ok(runtime) => runtime.block_on(writer.run(None)),
@@ -87,7 +88,7 @@ impl History {
     /// Starts the writer as a task, for tests in simulated time. Each write takes as long as `takes` returns.
     #[cfg(any(test, feature = "testing"))]
     pub(crate) fn start_in_task(
-        store: Box<dyn Store>,
+        store: Arc<Mutex<SqlStore>>,
         retention: Retention,
         last_intent: u64,
         takes: fn() -> Duration,
@@ -97,7 +98,7 @@ impl History {
         history
     }
 
-    fn new(store: Box<dyn Store>, retention: Retention, last_intent: u64) -> (Self, Writer) {
+    fn new(store: Arc<Mutex<SqlStore>>, retention: Retention, last_intent: u64) -> (Self, Writer) {
         let queue = Mutex::new(Queue { last_stored: last_intent, ..Queue::default() });
         let shared = Arc::new(Shared { queue, wake: Notify::new() });
         let (publish, progress) = watch::channel(Progress::default());
@@ -192,7 +193,7 @@ impl Reader {
         limit: usize,
     ) -> Result<Vec<v1::Event>, String> {
         let filter = filter.clone();
-        let read = move |store: &mut dyn Store, shared: &Shared| {
+        let read = move |store: &mut SqlStore, shared: &Shared| {
             let after = after.map_or_else(|| store.locate(&filter), Ok)?;
             let mut page = store.page(&filter, after, limit)?;
             let after = page.last().map_or(after, |event| event.sequence);
@@ -211,7 +212,7 @@ impl Reader {
     /// As [`Reader::page`].
     pub(crate) async fn errors(&self, id: &str, limit: usize) -> Result<Vec<v1::Error>, String> {
         let id = id.to_owned();
-        let read = move |store: &mut dyn Store, shared: &Shared| {
+        let read = move |store: &mut SqlStore, shared: &Shared| {
             let mut found = store.errors(&id, limit)?;
             let queue = shared.queue.lock();
             for (_, error) in queue.writes.iter().flat_map(|waiting| &waiting.write.errors) {
@@ -228,7 +229,7 @@ impl Reader {
     /// Has the writer read from the store. `read` also looks at what is still queued.
     async fn read<T: Send + 'static>(
         &self,
-        read: impl FnOnce(&mut dyn Store, &Shared) -> Result<T, StoreError> + Send + 'static,
+        read: impl FnOnce(&mut SqlStore, &Shared) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, String> {
         let ended = || "the history is closed".to_owned();
         let read = async {
@@ -256,7 +257,8 @@ impl Reader {
 }
 
 struct Writer {
-    store: Box<dyn Store>,
+    /// In tests and simulations, it is shared with the disk, which outlives the writer.
+    store: Arc<Mutex<SqlStore>>,
     retention: watch::Receiver<Retention>,
     shared: Arc<Shared>,
     /// Dropped after the store, so that the store is closed when others notice the end.
@@ -301,7 +303,7 @@ impl Writer {
             self.write(&turn);
         }
         for read in turn.reads {
-            read(&mut *self.store, &self.shared);
+            read(&mut self.store.lock(), &self.shared);
         }
         if !turn.closed {
             self.check();
@@ -338,35 +340,27 @@ impl Writer {
     }
 
     fn write(&mut self, turn: &Turn) {
-        match self.store.commit(&turn.writes) {
-            Ok(()) => {
-                let dropped = {
-                    let mut queue = self.shared.queue.lock();
-                    queue.written();
-                    queue.dropped
-                };
-                self.retry_at = None;
-                let used = self.store.used().unwrap_or(0);
-                if used > self.retention.borrow().max_bytes {
-                    self.trim_at = self.trim_at.min(Instant::now());
-                }
-                let progress = Progress { written: turn.ticket, failing: None, used, dropped };
-                // Log only after the progress is published: nobody should wait for the log to learn of it.
-                if let Some(failing) = self.progress.send_replace(progress).failing {
-                    tracing::info!(since = %failing.since, dropped, "history: writing works again");
-                }
-            }
-            Err(error) => self.failed(&error),
+        let committed = self.store.lock().commit(&turn.writes);
+        if let Err(error) = committed {
+            return self.failed(&error);
+        }
+
+        let dropped = self.shared.queue.lock().written();
+        self.retry_at = None;
+        let used = self.store.lock().used().unwrap_or(0);
+        if used > self.retention.borrow().max_bytes {
+            self.trim_at = self.trim_at.min(Instant::now());
+        }
+        let progress = Progress { written: turn.ticket, failing: None, used, dropped };
+        // Log only after the progress is published: nobody should wait for the log to learn of it.
+        if let Some(failing) = self.progress.send_replace(progress).failing {
+            tracing::info!(since = %failing.since, dropped, "history: writing works again");
         }
     }
 
     fn failed(&mut self, error: &StoreError) {
         self.retry_at = Some(Instant::now() + RETRY_INTERVAL);
-        let dropped = {
-            let mut queue = self.shared.queue.lock();
-            queue.put_back();
-            queue.dropped
-        };
+        let dropped = self.shared.queue.lock().put_back();
         let mut progress = self.progress.borrow().clone();
         if progress.failing.is_none() {
             tracing::error!("history: cannot be written: {error}; trying again");
@@ -383,7 +377,8 @@ impl Writer {
             return;
         }
         self.check_at = now + CHECK_INTERVAL;
-        if let Err(error) = self.store.check()
+        let checked = self.store.lock().check();
+        if let Err(error) = checked
             && self.retry_at.is_none()
         {
             self.failed(&error);
@@ -397,12 +392,10 @@ impl Writer {
         }
         self.trim_at = now + TRIM_INTERVAL;
         let retention = *self.retention.borrow();
-        match self.store.trim(&retention, Utc::now().timestamp_millis()) {
+        match self.store.lock().trim(&retention, Utc::now().timestamp_millis()) {
             Ok(true) => self.trim_at = now + TRIM_PAUSE,
             Ok(false) => {}
-            Err(error) => {
-                tracing::warn!("history: cannot remove old entries: {error}")
-            }
+            Err(error) => tracing::warn!("history: cannot remove old entries: {error}"),
         }
     }
 }

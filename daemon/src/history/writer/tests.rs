@@ -15,7 +15,7 @@ use crate::{
         disk::Disk,
         pending::{CommandKind, PendingCommand, tests::intent},
         queue::{BATCH, COMPACT_ABOVE, MAX_QUEUED, Progress, Queue, compact},
-        store::{Away, Change, Filter, KnownNode, Retention, Store, Write},
+        store::{Away, Change, Filter, KnownNode, Retention, Write},
         writer::History,
     },
 };
@@ -35,13 +35,13 @@ fn bench(full: bool) -> Bench {
     let disk = Disk::default();
     let (full, transactions) = (Arc::new(AtomicBool::new(full)), Arc::<Mutex<Vec<_>>>::default());
     let (is_full, begun) = (full.clone(), transactions.clone());
-    let store = disk.with(move |writes| {
+    let store = disk.with(Box::new(move |writes| {
         if is_full.load(Relaxed) {
             return Err(StoreError("the disk is full".into()));
         }
         begun.lock().unwrap().push(writes.len());
         Ok(())
-    });
+    }));
     Bench { history: History::start(store, KEPT, 0), disk, full, transactions }
 }
 
@@ -141,13 +141,13 @@ struct Gated {
 fn gated() -> Gated {
     let disk = Disk::default();
     let ((begin, begun), (ends, end)) = (std::sync::mpsc::channel(), std::sync::mpsc::channel());
-    let store = disk.with(move |_| {
+    let store = disk.with(Box::new(move |_| {
         begin.send(()).unwrap();
         match end.recv_timeout(Duration::from_secs(20)) {
             Ok(true) => Ok(()),
             _ => Err(StoreError("the disk is full".into())),
         }
-    });
+    }));
     Gated { history: History::start(store, KEPT, 0), disk, begun, ends, sequence: 0 }
 }
 
@@ -256,7 +256,7 @@ fn memory_stays_bounded_while_the_disk_fails() {
         // A write is attempted again and again, and fails after a while.
         match n % 10_000 {
             1_000 => drop(queue.take()),
-            2_000 => queue.put_back(),
+            2_000 => _ = queue.put_back(),
             _ => {}
         }
         let hold = Change::Hold { ward: ("n".into(), "w".into()), quarantined: n % 2 == 0 };
