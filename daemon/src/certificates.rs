@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeMap,
-    convert::Infallible,
     fmt,
     sync::Arc,
     time::{Duration, SystemTime},
@@ -32,7 +31,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 /// Machines that run report twice within this time.
 const REPORT_LIFETIME: Duration = Duration::from_secs(70);
 
-const YEAR: Duration = Duration::from_secs(365 * 86_400);
+const YEAR: Duration = Duration::from_hours(365 * 24);
 
 /// See the [module](self).
 pub(crate) struct Certificates {
@@ -110,7 +109,7 @@ impl Certificates {
     pub(crate) async fn follow(
         self: Arc<Self>,
         fleet: watch::Receiver<Option<mpsc::Sender<FleetMessage>>>,
-    ) -> Infallible {
+    ) -> ! {
         loop {
             self.reports.lock().retain(|_, report| report.at.elapsed() < REPORT_LIFETIME);
             if self.authority.borrow().is_some() {

@@ -5,7 +5,7 @@
 //! `daemon/src/database/postgres/transactions.rs` lets a term write only while the lease has its epoch. While this
 //! supervisor stands by, `daemon/src/api/relay.rs` passes calls on to the leader.
 
-use std::{convert::Infallible, future::pending, path::Path, sync::Arc, time::Duration};
+use std::{future::pending, path::Path, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use tokio::{sync::watch, task::spawn_blocking, time::sleep};
@@ -139,12 +139,12 @@ impl SharedStore {
                 biased;
                 () = stop.cancelled() => break,
                 lease = election.campaign() => lease,
-                never = follow(lasting, &own) => match never {},
+                never = follow(lasting, &own) => never,
             };
             lasting.set_role(Role::Waits);
             ended = tokio::select! {
                 ended = self.lead(lasting, &lease, stop) => ended,
-                never = election.hold(&lease) => match never {},
+                never = election.hold(&lease) => never,
             };
             election.release(&lease).await;
         }
@@ -213,7 +213,7 @@ async fn take_edits_of_file(lasting: &Lasting) {
 }
 
 /// Keeps a connection to the leader. While there is no leader, this supervisor runs the programs of `[[notify]]`.
-async fn follow(lasting: &Lasting, own: &str) -> Infallible {
+async fn follow(lasting: &Lasting, own: &str) -> ! {
     let mut leadership = lasting.leadership.subscribe();
     let following = async {
         loop {
@@ -255,7 +255,7 @@ async fn follow(lasting: &Lasting, own: &str) -> Infallible {
 }
 
 /// Connects to the leader, and keeps a copy of its directory for as long as it answers.
-async fn stand_by(lasting: &Lasting, leader: &str) -> Result<Infallible, Error> {
+async fn stand_by(lasting: &Lasting, leader: &str) -> Result<!, Error> {
     // The address comes from the database. With TLS, only a certificate shows that a supervisor is there.
     let (endpoint, dial) = match lasting.tls() {
         Some(tls) => (tls_endpoint(leader)?, connector(tls, Server::Supervisor)),
@@ -281,12 +281,12 @@ async fn stand_by(lasting: &Lasting, leader: &str) -> Result<Infallible, Error> 
     };
     tokio::select! {
         ended = copying => ended,
-        never = hand_over_errors(&lasting.error_buffer, channel) => match never {},
+        never = hand_over_errors(&lasting.error_buffer, channel) => never,
     }
 }
 
 /// Sends this supervisor's errors to the leader, so that their IDs can be looked up, and denied calls are in the history.
-async fn hand_over_errors(errors: &ErrorBuffer, leader: Channel) -> Infallible {
+async fn hand_over_errors(errors: &ErrorBuffer, leader: Channel) -> ! {
     let mut leader = OperatorClient::new(Checked(leader));
     loop {
         if let Some(records) = errors.take()

@@ -6,7 +6,7 @@
 
 mod builder;
 
-use std::{convert::Infallible, net::SocketAddr, path::Path, sync::Arc, time::Duration};
+use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
 use futures_util::{
     FutureExt as _,
@@ -305,17 +305,16 @@ impl<L: Listener> Supervisor<L> {
         let leadership = matches!(engine, Engine::Shared(_)).then(|| lasting.leadership.subscribe());
         let showing = show_role(health.clone(), lasting.role.subscribe(), leadership);
         let fleet = lasting.fleet.subscribe();
-        let notifying =
-            builder.notifies_systemd.then(|| systemd::report::<Infallible, _>("", || answers(&fleet)));
+        let notifying = builder.notifies_systemd.then(|| systemd::report::<!, _>("", || answers(&fleet)));
         let watching = async {
             let died = tokio::select! {
                 () = shutdown => None,
                 () = stop.cancelled() => None,
                 died = serving.join_next() => died,
-                never = showing => match never {},
-                Some(never) = OptionFuture::from(notifying) => match never {},
-                Some(never) = OptionFuture::from(certificates) => match never {},
-                Some(never) = OptionFuture::from(filling) => match never {},
+                never = showing => never,
+                Some(never) = OptionFuture::from(notifying) => never,
+                Some(never) = OptionFuture::from(certificates) => never,
+                Some(never) = OptionFuture::from(filling) => never,
             };
             tracing::info!("supervisor shutting down");
             builder.notifies_systemd.then(systemd::stopping);
@@ -339,7 +338,7 @@ async fn show_role(
     health: Health,
     mut role: watch::Receiver<Role>,
     mut leadership: Option<watch::Receiver<v1::Leadership>>,
-) -> Infallible {
+) -> ! {
     loop {
         let status = match *role.borrow_and_update() {
             Role::Leads(_) => ServingStatus::Serving,

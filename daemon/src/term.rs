@@ -237,8 +237,8 @@ impl Term {
             died = tasks.join_next() => died,
             died = deciding.join_next() => died,
             () = reloads => None,
-            never = recording => match never {},
-            never = notifying => match never {},
+            never = recording => never,
+            never = notifying => never,
         };
         stop.cancel();
         lasting.fleet.send_replace(None);

@@ -1,7 +1,7 @@
 //! A supervisor whose database is away at its start. It cannot have its real services yet, because its certificate may
 //! come from there. So it only says what it waits for: in its log, its health, and the answer to any other call.
 
-use std::{convert::Infallible, future::ready, sync::Arc, time::Duration};
+use std::{future::ready, sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
 use http::Request;
@@ -63,7 +63,7 @@ pub async fn for_store(
         let health = health.clone();
         let service = service_fn(move |request: Request<Body>| {
             if request.uri().path() == "/grpc.health.v1.Health/Check" {
-                return health.serve(request).map(Ok::<_, Infallible>).boxed();
+                return health.serve(request).map(Ok::<_, !>).boxed();
             }
             let why = if may_know_why(request.extensions()) {
                 reason.borrow().clone()
@@ -75,7 +75,7 @@ pub async fn for_store(
         let limits = Limits { shutdown_grace: Duration::from_millis(200), ..Limits::default() };
         tokio::select! {
             _ = http2::serve(listener, service, limits, stop.clone(), tls) => Ok(()),
-            never = systemd::report::<Infallible, _>(&first, || ready(())) => match never {},
+            never = systemd::report::<!, _>(&first, || ready(())) => never,
         }
     };
     tokio::try_join!(trying, answering).map(drop)

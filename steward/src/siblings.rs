@@ -16,7 +16,7 @@ const MAX_SUSPECTS: usize = 8;
 const MAX_METHODS: usize = 64;
 
 /// Older calls count less: by their age, and when there are more than this many.
-const HALF_LIFE: Duration = Duration::from_secs(60);
+const HALF_LIFE: Duration = Duration::from_mins(1);
 const MEMORY_CALLS: f64 = 200.0;
 
 /// Bad calls, and the G statistic, that a suspect and an outlier need. Chance gives a G of 14 once in 10,000
@@ -40,14 +40,14 @@ const MEDIAN_STEP: f64 = 1.05;
 const CALM_AFTER_SHARED: Duration = Duration::from_secs(10);
 
 /// A member that is much newer than its siblings may be slow for this long, while it warms up.
-const WARM_UP: Duration = Duration::from_secs(60);
+const WARM_UP: Duration = Duration::from_mins(1);
 
 /// A replacement that becomes an outlier within this time is not replaced again.
-const HEIR_FOR: Duration = Duration::from_secs(600);
+const HEIR_FOR: Duration = Duration::from_mins(10);
 
 /// A suspicion ends after this many calls without proof, or this long after the last bad call.
 const MAX_TRIAL_CALLS: f64 = 300.0;
-const MAX_TRIAL: Duration = Duration::from_secs(15 * 60);
+const MAX_TRIAL: Duration = Duration::from_mins(15);
 
 /// After so many good calls in a row, the bad calls of a suspect have to go on for the whole time again.
 const BREAK_CALLS: f64 = 10.0;

@@ -5,7 +5,7 @@
 //! * Without TLS, these two may do everything, and other users of the machine may only find services.
 //! * With `--insecure`, the supervisor does not know who connects, and accepts changes from everyone who reaches it.
 
-use std::{convert::Infallible, sync::Arc};
+use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, FutureExt as _, TryFutureExt as _, ready};
 use http::{HeaderValue, Request, Response};
@@ -50,7 +50,7 @@ pub(crate) fn open_to(address: std::net::SocketAddr, insecure: bool) -> Option<&
 pub(crate) const VIEWER: &str = "wardkeep-viewer";
 
 /// The future of an answer: that of the service, or a refusal.
-type Answer = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+type Answer = BoxFuture<'static, Result<Response<Body>, !>>;
 
 /// Puts a check in front of a service that is always ready. If `is_open`, everyone may change things.
 ///
@@ -62,7 +62,7 @@ pub(crate) fn guarded<S>(
     error_buffer: ErrorBuffer,
 ) -> Result<ServiceFn<impl FnMut(Request<Body>) -> Answer + Clone>, Error>
 where
-    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future: Send + 'static> + Clone,
+    S: Service<Request<Body>, Response = Response<Body>, Error = !, Future: Send + 'static> + Clone,
 {
     let methods = Arc::new(Methods::read([FILE_DESCRIPTOR_SET]).map_err(ServerError::from)?);
     Ok(service_fn(move |mut request: Request<Body>| {

@@ -1,11 +1,11 @@
 //! The supervisor's side of `Stewardship.Attend`: carries messages between the session of a node and the
 //! fleet.
 
-use std::sync::Arc;
+use std::{mem::DropGuard, sync::Arc};
 
 use futures_util::{Stream, stream};
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch},
+    sync::{Semaphore, mpsc, oneshot, watch},
     time::{Duration, timeout},
 };
 use tonic::{Code, Request, Response, Status, Streaming};
@@ -116,7 +116,11 @@ impl Stewardship for Attend {
         let place = self.fleet.clone().reserve_owned().await.map_err(|_| ending())?;
         let attach = Box::new(Attach { session, hello, boot, down, peer });
         self.fleet.send(FleetMessage::Attach(attach)).await.map_err(|_| ending())?;
-        let farewell = Farewell { session, place: Some(place), _seat: seat };
+        // Tells the fleet that the session has ended, however it ended. The place in the fleet's inbox is reserved,
+        // so this cannot fail. The seat is freed after that.
+        let farewell = DropGuard::new((place, seat), move |(place, _seat)| {
+            place.send(FleetMessage::Detached { session });
+        });
         // The node's messages are read as part of the stream of the answer. When the node goes away, that
         // stream is dropped and reading ends with it. No task is left behind.
         let reading = read(up, session, self.fleet.clone(), self.error_buffer.clone());
@@ -218,20 +222,4 @@ fn bounded(mut kind: Up) -> Option<Up> {
         Up::DrainChange(_) | Up::Goodbye(_) | Up::WardLeft(_) | Up::Pong(_) => {}
     }
     Some(kind)
-}
-
-/// Tells the fleet that the session has ended, however it ended. The place in the fleet's inbox was reserved
-/// when the session began, so this cannot fail.
-struct Farewell {
-    session: SessionId,
-    place: Option<mpsc::OwnedPermit<FleetMessage>>,
-    _seat: OwnedSemaphorePermit,
-}
-
-impl Drop for Farewell {
-    fn drop(&mut self) {
-        if let Some(place) = self.place.take() {
-            place.send(FleetMessage::Detached { session: self.session });
-        }
-    }
 }

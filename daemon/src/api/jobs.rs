@@ -60,7 +60,7 @@ fn checked(mut job: v1::NewJob) -> Result<v1::NewJob, Error> {
         Ok(id) => job.id = id.to_string(),
         Err(_) => return refuse(format!("the ID {:?} is not a UUID", job.id)),
     }
-    job.owner = access::caller().map(|caller| caller.uri()).unwrap_or_default();
+    job.owner = access::caller().map_or_default(|caller| caller.uri());
     job.owner_is_up = access::caller().is_some_and(|caller| caller.is_up());
     job.method = job.method.trim_start_matches('/').to_owned();
     let is_name =

@@ -242,10 +242,8 @@ fn is_forwarded(request: &Request<Body>) -> bool {
 fn name_caller(request: &mut Request<Body>) {
     let from = request.extensions().get::<TcpConnectInfo>().and_then(TcpConnectInfo::remote_addr);
     let from = from.and_then(|from| from.ip().to_string().parse().ok());
-    let identity = request
-        .extensions()
-        .get::<Caller>()
-        .map(|caller| caller.identity().map(|it| it.uri()).unwrap_or_default());
+    let identity =
+        request.extensions().get::<Caller>().map(|caller| caller.identity().map_or_default(|it| it.uri()));
     let is_up = request.extensions().get().and_then(Caller::identity).is_some_and(|it| it.is_up());
     let empty = || HeaderValue::from_static("");
     let headers = request.headers_mut();

@@ -30,7 +30,7 @@ pub(crate) const MAX_DEPLOYS: usize = 32;
 const MAX_SERVICES: usize = 4_096;
 
 /// A supervisor recalls the events of one day, so releases that matter are recorded again before that.
-const RECORDED_FOR: Duration = Duration::from_secs(12 * 3_600);
+const RECORDED_FOR: Duration = Duration::from_hours(12);
 
 /// What the supervisor has to do. Orders follow once the records before them are stored.
 #[derive(Clone, Debug)]
@@ -504,7 +504,7 @@ fn order_for(deploy: &Deploy, target: &DeployTarget, fleet: &Fleet) -> TrialOrde
         own_requests: true,
         release_command: release_command::order(deploy, target).into(),
         asset_nodes: asset_nodes.collect(),
-        candidate_uri: on_trial.map(|it| it.uri.clone()).unwrap_or_default(),
+        candidate_uri: on_trial.map_or_default(|it| it.uri.clone()),
         candidate,
         release: deploy.release.clone(),
         sources: sources.iter().map(|it| it.node.clone()).collect(),

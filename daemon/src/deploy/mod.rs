@@ -64,7 +64,7 @@ pub(crate) const FRESH_FOR: Duration = Duration::from_secs(1);
 const SILENCE: Duration = Duration::from_secs(15);
 
 /// No order may take longer. Nodes have shorter limits for each start.
-const LONGEST_ORDER: Duration = Duration::from_secs(3_600);
+const LONGEST_ORDER: Duration = Duration::from_hours(1);
 
 const MAX_ATTEMPTS: u32 = 5;
 

@@ -13,14 +13,14 @@ use wardkeep_server::{
 
 /// So many equal replies bound the share of differences below 1 %.
 pub(super) const CALLS: u32 = 300;
-const WITHIN: Duration = Duration::from_secs(120);
+const WITHIN: Duration = Duration::from_mins(2);
 const WARM_UP: Duration = Duration::from_secs(2);
 
 /// Long enough for the first writes of a quiet site. A later fault is less likely to be the release's.
 const WATCH: Duration = Duration::from_mins(10);
 
 /// The next supervisor recalls the deploys of one day.
-const LONGEST_WATCH: Duration = Duration::from_secs(86_400);
+const LONGEST_WATCH: Duration = Duration::from_hours(24);
 
 /// How long a stage waits for calls that it can do without.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);

@@ -161,7 +161,7 @@ pub(super) fn register(service: &mut ServiceReleases, deploy: &mut Deploy) {
     let Some(&from) = before.first().or(kept.first()) else { return };
     deploy.from_release = from;
     deploy.to_release = new.unwrap_or(from);
-    let name = deploy.request.as_ref().map(|it| it.release_name.clone()).unwrap_or_default();
+    let name = deploy.request.as_ref().map_or_default(|it| it.release_name.clone());
     if let Some(release) = get(service, deploy.to_release).filter(|_| !name.is_empty()) {
         release.name = name;
     }

@@ -26,7 +26,7 @@ pub(super) type Moves = Arc<Mutex<Vec<(String, Instant)>>>;
 
 /// A node that is honest needs one move, after a restore. Within this time it gets no second, and only so many nodes get
 /// one. Otherwise any node could keep the leader changing.
-const MOVES: (Duration, usize) = (Duration::from_secs(24 * 3_600), 8);
+const MOVES: (Duration, usize) = (Duration::from_hours(24), 8);
 
 #[derive(Debug)]
 struct State {

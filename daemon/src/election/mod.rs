@@ -8,7 +8,7 @@ pub(crate) mod lease;
 #[cfg(test)]
 mod simulation;
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use tokio::{
     sync::watch,
@@ -113,7 +113,7 @@ impl<S: LeaseStore> Election<S> {
     }
 
     /// Renews the lease for as long as it is held.
-    pub(crate) async fn hold(&mut self, lease: &Lease) -> Infallible {
+    pub(crate) async fn hold(&mut self, lease: &Lease) -> ! {
         while lease.why_ended().is_none() {
             let asked_at = Instant::now();
             match in_time(self.length, self.store.renew(lease.epoch())).await {
@@ -163,7 +163,7 @@ impl<S: LeaseStore> Election<S> {
 
     /// Publishes why the store cannot be used, or that it can.
     fn report(&self, failure: Option<&StoreError>) {
-        let problem = failure.map(ToString::to_string).unwrap_or_default();
+        let problem = failure.map_or_default(ToString::to_string);
         if self.leadership.borrow().problem != problem {
             failure.inspect(|why| tracing::warn!("cannot use the store: {why}"));
             self.leadership.send_modify(|seen| seen.problem = problem);

@@ -9,7 +9,7 @@ use wardkeep_server::deploys::differences::{Group, MAX_EXAMPLES};
 use crate::deploy::book::is_running;
 
 /// Time for the operator's command to fetch the examples of a deploy that has ended.
-const KEPT_FOR: Duration = Duration::from_secs(60);
+const KEPT_FOR: Duration = Duration::from_mins(1);
 
 struct Contents {
     requests: Vec<SuppliedRequest>,
@@ -42,7 +42,7 @@ impl DeployContents {
     }
 
     pub(crate) fn requests(&self, deploy: &str) -> Vec<SuppliedRequest> {
-        self.0.get(deploy).map(|it| it.requests.clone()).unwrap_or_default()
+        self.0.get(deploy).map_or_default(|it| it.requests.clone())
     }
 
     pub(crate) fn add_examples(&mut self, deploy: &str, examples: Vec<DifferenceExample>) {

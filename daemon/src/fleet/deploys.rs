@@ -95,8 +95,7 @@ impl Fleet {
             targets.iter().filter_map(|(node, ward)| self.nodes.get(&**node)?.ward(ward)?.spec.as_ref());
         let methods: BTreeSet<_> = specs.flat_map(|spec| spec.methods.iter().cloned()).collect();
         check_methods(&request, &methods)?;
-        let release =
-            self.nodes.get(&*request.candidate).map(|it| it.info.release.clone()).unwrap_or_default();
+        let release = self.nodes.get(&*request.candidate).map_or_default(|it| it.info.release.clone());
         request.actor.clone_from(&actor);
         let supplied = std::mem::take(&mut request.requests);
         let supplied_requests = supplied.len() as u32;
@@ -293,7 +292,7 @@ impl Fleet {
 
     fn undo_for_watch(&mut self, request: v1::DeployRequest) {
         let ward = request.ward.clone();
-        let why = request.check.as_ref().map(|it| it.why.clone()).unwrap_or_default();
+        let why = request.check.as_ref().map_or_default(|it| it.why.clone());
         let cause = Cause::because(format!("after the rollout, {why}"));
         if let Err(error) = self.start_deploy(request, &cause, String::new()) {
             let text = format!("deploy of {ward}: {}, but it cannot go back: {error}", cause.reason);

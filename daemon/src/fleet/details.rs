@@ -11,12 +11,12 @@ use crate::fleet::node_record::Nodes;
 pub(crate) fn add(event: &mut v1::Event, note: &Note, nodes: &Nodes, steward: &Steward, now: Time) {
     // A note about a whole group names the group already.
     if let Some(ward) = note.ward.as_ref().filter(|_| event.group.is_empty()) {
-        event.group = nodes.get(&ward.node).map(|record| record.group(&ward.ward)).unwrap_or_default();
+        event.group = nodes.get(&ward.node).map_or_default(|record| record.group(&ward.ward));
     }
     let record = note.node.as_ref().and_then(|node| nodes.get(node));
     match &note.what {
         What::NodeAttended { .. } => {
-            event.boot_id = record.map(|record| record.boot.to_string()).unwrap_or_default();
+            event.boot_id = record.map_or_default(|record| record.boot.to_string());
         }
         What::NodeVerdict(verdict) if *verdict != Verdict::Healthy => {
             event.evidence = record.map(|record| record.evidence(None));

@@ -285,7 +285,7 @@ impl Fleet {
             node: node.to_owned(),
             ward: String::new(),
             incarnation: 0,
-            boot: self.nodes.get(node).map(|record| record.boot.to_string()).unwrap_or_default(),
+            boot: self.nodes.get(node).map_or_default(|record| record.boot.to_string()),
             counted: false,
             asked: false,
             drain_ms: None,

@@ -72,7 +72,7 @@ impl FatalRequests {
                 }
                 v1::EventKind::RequestBlocked => {
                     let at = date(event.at).unwrap_or_default();
-                    let error_id = event.error.as_ref().map(|error| error.id.clone()).unwrap_or_default();
+                    let error_id = event.error.as_ref().map_or_default(|error| error.id.clone());
                     event.requests.iter().for_each(|request| self.block(at, request, &error_id));
                 }
                 v1::EventKind::RequestUnblocked => self.pardon(&event.requests),
@@ -209,7 +209,7 @@ impl FatalRequests {
     /// The blocked requests to these services.
     pub(crate) fn to_services(&self, services: &[String]) -> Vec<v1::BlockedRequest> {
         let of = |blocked: &&v1::BlockedRequest| {
-            let method = blocked.request.as_ref().map(|request| request.method.as_str()).unwrap_or_default();
+            let method = blocked.request.as_ref().map_or_default(|request| request.method.as_str());
             services.iter().any(|offered| offered == service_of(method))
         };
         self.rules.borrow().blocked.iter().filter(of).cloned().collect()
@@ -295,7 +295,7 @@ fn running(nodes: &Nodes, node: &str, service: &str, died_at: DateTime<Utc>) -> 
         return Running::Unknown;
     };
     // A deploy may have changed only files that the hash does not cover.
-    let deploy = copies.release.as_ref().map(|kept| kept.deploy.as_str()).unwrap_or_default();
+    let deploy = copies.release.as_ref().map_or_default(|kept| kept.deploy.as_str());
     Running::Release(format!("{}/{program}/{deploy}", hashes.node))
 }
 

@@ -68,7 +68,7 @@ use crate::{
         fatal_requests::FatalRequests,
         messages::{FleetMessage, Measured},
         names::Names,
-        node_record::{NodeRecord, take_where},
+        node_record::NodeRecord,
         outbox::{Effect, Outbox},
         outliers::Outliers,
         restarts::PendingRestarts,
@@ -392,7 +392,7 @@ impl Fleet {
             started_at: Some(self.started_at),
             last_event_sequence: self.outbox.last,
             history: Some(self.outbox.status()),
-            config_file: self.settings.file.as_ref().map(|file| file.path.clone()).unwrap_or_default(),
+            config_file: self.settings.file.as_ref().map_or_default(|file| file.path.clone()),
             open_to: self.settings.open_to.to_owned(),
             placements: self.settings.config.limits.placements.clone(),
             // Jobs and certificates are filled in when somebody asks.
@@ -424,8 +424,8 @@ impl Fleet {
     /// Removes the disconnected nodes that the steward has forgotten.
     fn forget(&mut self) {
         let known: BTreeSet<_> = self.steward.nodes().map(|view| &**view.name).collect();
-        let gone = |name: &str, it: &NodeRecord| it.session.is_none() && !known.contains(name);
-        for (name, _) in take_where(&mut self.nodes, gone) {
+        let gone = |name: &Arc<str>, it: &mut NodeRecord| it.session.is_none() && !known.contains(&**name);
+        for (name, _) in self.nodes.extract_if(.., gone) {
             self.outbox.forget(&name);
             self.tally.forget(&name);
         }

@@ -18,7 +18,7 @@ use crate::{
     fleet::{
         decision::Decision,
         messages::Claim,
-        node_record::{Nodes, is_unreachable, session, take_where},
+        node_record::{Nodes, is_unreachable, session},
     },
 };
 
@@ -30,7 +30,7 @@ const PING_TIMEOUT: Duration = Duration::from_secs(1);
 const GRANT_DURATION: Duration = Duration::from_secs(1);
 
 /// How long a conflict is shown after the last attempt.
-const CONFLICT_SHOWN_FOR: Duration = Duration::from_secs(5 * 60);
+const CONFLICT_SHOWN_FOR: Duration = Duration::from_mins(5);
 
 /// Maximum number of granted names, and of conflicts. Further ones are not remembered.
 const MAX_ENTRIES: usize = 4_096;
@@ -119,8 +119,7 @@ impl Names {
         if self.pings.get(node.name.as_str()).is_none_or(|pending| pending.id != ping) {
             return Vec::new();
         }
-        let waiting =
-            self.pings.remove(node.name.as_str()).map(|pending| pending.waiting).unwrap_or_default();
+        let waiting = self.pings.remove(node.name.as_str()).map_or_default(|pending| pending.waiting);
         let taken = || taken(&node.name, node.pid, &node.machine);
         waiting.into_iter().map(|claim| Decision::Refuse { claim, error: taken() }).collect()
     }
@@ -130,14 +129,16 @@ impl Names {
     pub(crate) fn settle(&mut self, nodes: &Nodes) -> Vec<Decision> {
         let now = Instant::now();
         let mut decisions = Vec::new();
-        let silent = |name: &str, ping: &PendingPing| ping.until <= now || session(nodes, name).is_none();
-        for (name, pending) in take_where(&mut self.pings, silent) {
+        let silent =
+            |name: &Arc<str>, ping: &mut PendingPing| ping.until <= now || session(nodes, name).is_none();
+        for (name, pending) in self.pings.extract_if(.., silent) {
             decisions.push(Decision::Evict(name));
             // The first of them gets the name.
             decisions.extend(pending.waiting.into_iter().map(Decision::Claim));
         }
-        let awaited = |_: &str, granted: &Granted| granted.until <= now && !granted.waiting.is_empty();
-        for (_, granted) in take_where(&mut self.granted, awaited) {
+        let awaited =
+            |_: &Arc<str>, granted: &mut Granted| granted.until <= now && !granted.waiting.is_empty();
+        for (_, granted) in self.granted.extract_if(.., awaited) {
             decisions.extend(granted.waiting.into_iter().map(Decision::Claim));
         }
         decisions
@@ -181,7 +182,7 @@ impl Names {
         let (now, v1::NodeInfo { pid, machine, .. }) = (Instant::now(), node);
         self.granted.retain(|_, granted| granted.until > now || !granted.waiting.is_empty());
         if self.granted.len() < MAX_ENTRIES {
-            let waiting = self.granted.remove(&name).map(|granted| granted.waiting).unwrap_or_default();
+            let waiting = self.granted.remove(&name).map_or_default(|granted| granted.waiting);
             self.granted.insert(name, Granted { boot, pid, machine, until: now + GRANT_DURATION, waiting });
         }
         // Sending fails if the process has ended in the meantime.

@@ -46,15 +46,6 @@ pub(crate) fn live_ward<'a>(steward: &'a Steward, ward: &WardId) -> Option<WardV
     steward.ward(ward).filter(|view| matches!(view.phase, Phase::Running | Phase::Starting))
 }
 
-/// Removes the entries of some nodes, and returns them.
-pub(crate) fn take_where<T>(
-    entries: &mut BTreeMap<Arc<str>, T>,
-    wanted: impl Fn(&str, &T) -> bool,
-) -> Vec<(Arc<str>, T)> {
-    let nodes = entries.iter().filter(|(node, entry)| wanted(node, entry)).map(|(node, _)| node.clone());
-    nodes.collect::<Vec<_>>().iter().filter_map(|node| entries.remove_entry(node)).collect()
-}
-
 /// How long after the loss of a node a delayed `Hello` from an earlier boot may still arrive.
 const LATE_HELLO_WINDOW: Duration = Duration::from_secs(15);
 
@@ -411,7 +402,7 @@ impl NodeRecord {
     /// The group of a ward. Empty if it is in none.
     pub(crate) fn group(&self, ward: &str) -> String {
         let spec = self.ward(ward).and_then(|ward| ward.spec.as_ref());
-        spec.map(|spec| spec.group.clone()).unwrap_or_default()
+        spec.map_or_default(|spec| spec.group.clone())
     }
 
     pub(crate) fn slot(&self, ward: &str) -> Option<u32> {

@@ -205,10 +205,8 @@ impl Outbox {
         for intent in self.intents.of_node(node) {
             self.settle(node, &intent.ward, intent.aim.lane(), "its node was forgotten");
         }
-        let wards: Vec<_> = self.holds.keys().filter(|(name, _)| name == node).cloned().collect();
-        for (node, ward) in wards {
-            self.release(&node, &ward);
-        }
+        let holds = self.holds.extract_if(.., |(name, _), _| name == node);
+        self.draft.changes.extend(holds.map(|(ward, _)| Change::Release { ward }));
         self.draft.changes.push(Change::Forget { node: node.to_owned() });
     }
 
@@ -319,11 +317,11 @@ impl Outbox {
         let (progress, failing) = (self.history.progress(), self.failing());
         v1::History {
             durable: self.path.is_some(),
-            path: self.path.as_ref().map(|path| path.display().to_string()).unwrap_or_default(),
+            path: self.path.as_ref().map_or_default(|path| path.display().to_string()),
             bytes: progress.used,
             max_bytes: self.max_bytes,
             not_written_since: failing.as_ref().map(|failing| timestamp(failing.since)),
-            not_written_why: failing.map(|failing| failing.why).unwrap_or_default(),
+            not_written_why: failing.map_or_default(|failing| failing.why),
             dropped: progress.dropped,
         }
     }

@@ -6,10 +6,7 @@ use tokio::time::Instant;
 use wardkeep_proto::{Error, v1};
 use wardkeep_steward::{Cause, Steward};
 
-use crate::fleet::{
-    messages::Accepted,
-    node_record::{is_unreachable, take_where},
-};
+use crate::fleet::{messages::Accepted, node_record::is_unreachable};
 
 /// How long a node may take to answer the command to restart in place. After that its launcher restarts it.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -58,11 +55,11 @@ impl PendingRestarts {
         has_launcher: impl Fn(&str) -> bool,
     ) -> Vec<(Arc<str>, Cause, Accepted)> {
         let now = Instant::now();
-        let silent = |node: &str, restart: &PendingRestart| match has_launcher(node) {
+        let silent = |node: &Arc<str>, restart: &mut PendingRestart| match has_launcher(node) {
             true => restart.until <= now || is_unreachable(steward, node),
             false => restart.until + CLOCK_MARGIN <= now,
         };
-        take_where(&mut self.0, silent).into_iter().map(|(node, it)| (node, it.cause, it.answer)).collect()
+        self.0.extract_if(.., silent).map(|(node, it)| (node, it.cause, it.answer)).collect()
     }
 }
 

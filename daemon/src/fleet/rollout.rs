@@ -16,7 +16,7 @@ use crate::fleet::{
 };
 
 /// A ward that does not run this long after its restart ends the rollout.
-const RESTART_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+const RESTART_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Rolling restarts, by node.
 #[derive(Default)]

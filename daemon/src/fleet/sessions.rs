@@ -35,7 +35,7 @@ const MAX_NODES: usize = 16_384;
 impl Fleet {
     /// Begins a session, or refuses the node.
     pub(crate) fn attach(&mut self, Attach { session, hello, boot, down, peer }: Attach) {
-        let name: Arc<str> = hello.node.as_ref().map(|info| info.name.as_str()).unwrap_or_default().into();
+        let name: Arc<str> = hello.node.as_ref().map_or_default(|info| info.name.as_str()).into();
         if let Err(error) = self.admit(&name, &hello, boot) {
             // The queue of a new session has room.
             let _ = down.try_send(Err(self.report(error).into()));
@@ -56,7 +56,7 @@ impl Fleet {
         if let Some(old) = before.as_ref().and_then(|record| record.session.as_ref()) {
             self.sessions.remove(&old.id);
         }
-        let cut_off = hello.node.as_ref().map(|info| info.cut_off.join(", ")).unwrap_or_default();
+        let cut_off = hello.node.as_ref().map_or_default(|info| info.cut_off.join(", "));
         if !cut_off.is_empty() && before.as_ref().is_none_or(|record| record.boot != boot) {
             let text =
                 format!("its drain timed out before it restarted, so it cut off the work of {cut_off}");
@@ -333,11 +333,11 @@ impl Fleet {
 
     /// A ward has ended. If it had stalled, one of the requests that it was working on may be the cause.
     fn cut_off(&mut self, id: &WardId, change: &v1::WardChange) {
-        let requests = change.exit.as_ref().map(|exit| exit.requests.as_slice()).unwrap_or_default();
+        let requests = change.exit.as_ref().map_or_default(|exit| exit.requests.as_slice());
         if requests.is_empty() || !self.has_stalled(id) {
             return;
         }
-        let boot = self.nodes.get(&id.node).map(|record| record.boot).unwrap_or_default();
+        let boot = self.nodes.get(&id.node).map_or_default(|record| record.boot);
         let stalled = v1::Event {
             node: id.node.to_string(),
             ward: id.ward.to_string(),
@@ -364,7 +364,7 @@ impl Fleet {
             self.add_event(v1::Event { at, kind, text, error, ..event.clone() });
         }
         if !requests.is_empty() {
-            let boot = self.nodes.get(&id.node).map(|record| record.boot).unwrap_or_default();
+            let boot = self.nodes.get(&id.node).map_or_default(|record| record.boot);
             let boot_id = format!("{boot}/{}/copy-{copy}", id.ward);
             self.suspect(v1::Event { boot_id, requests, ..event }, &format!("copy {copy} died"));
         }

@@ -22,7 +22,7 @@ pub(crate) fn fleet(supervisor: v1::Supervisor, from: &Fleet, now: Time) -> v1::
             ward.started_at = None;
         }
         ward.stalled_at = from.stalls.latest(view.id);
-        let services = ward.spec.as_ref().map(|spec| spec.services.as_slice()).unwrap_or_default();
+        let services = ward.spec.as_ref().map_or_default(|spec| spec.services.as_slice());
         ward.blocked_requests = from.fatal_requests.to_services(services);
         ward.retry = from.steward.retry(view.id).map(|retry| wire::retry_message(retry, now));
         ward.worse_than_namesakes = from.outliers.why_kept(view.id, &ward).unwrap_or_default();
@@ -54,7 +54,7 @@ pub(crate) fn fleet(supervisor: v1::Supervisor, from: &Fleet, now: Time) -> v1::
 
 fn node(view: &NodeView<'_>, from: &Fleet) -> v1::Node {
     let record = from.nodes.get(view.name);
-    let launcher = from.settings.launchers.of(view.name).map(LaunchKind::word).unwrap_or_default().to_owned();
+    let launcher = from.settings.launchers.of(view.name).map_or_default(LaunchKind::word).to_owned();
     let conflict = from.names.conflict(view.name);
     let verdict = match view.verdict {
         // It has not connected to this supervisor yet.

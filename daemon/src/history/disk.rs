@@ -51,7 +51,7 @@ impl Disk {
 
     /// Pending commands as text: decisions whose effect has not been seen yet.
     pub fn open_intents(&self) -> Vec<String> {
-        let open = self.store().state(0).map(|state| state.intents).unwrap_or_default();
+        let open = self.store().state(0).map_or_default(|state| state.intents);
         open.iter().map(|intent| format!("{intent:?}")).collect()
     }
 }

@@ -19,10 +19,10 @@ use crate::{
 };
 
 /// Restarts older than this are ignored, whatever the group's period is.
-pub(crate) const REMEMBERED: Duration = Duration::from_secs(24 * 60 * 60);
+pub(crate) const REMEMBERED: Duration = Duration::from_hours(24);
 
 /// Age up to which events are loaded into [`State::recent`]. What began earlier is taken to be over.
-const RECENT: Duration = Duration::from_secs(10 * 60);
+const RECENT: Duration = Duration::from_mins(10);
 
 /// Most events in [`State::recent`]. The newest are kept.
 const MAX_RECENT: usize = 10_000;

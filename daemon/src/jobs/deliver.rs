@@ -37,7 +37,7 @@ use crate::{
 };
 
 /// How often old jobs are removed.
-const TRIM_INTERVAL: Duration = Duration::from_secs(60);
+const TRIM_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Pause after the jobs could not be stored.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

@@ -16,10 +16,10 @@ const FIRST_PAUSE: Duration = Duration::from_secs(1);
 /// node has connected again if it has not.
 const LOST_PAUSE: Duration = Duration::from_millis(500);
 
-const LONGEST_PAUSE: Duration = Duration::from_secs(600);
+const LONGEST_PAUSE: Duration = Duration::from_mins(10);
 
 /// A handler may ask for a longer pause, up to this.
-const LONGEST_HINT: Duration = Duration::from_secs(30 * 86_400);
+const LONGEST_HINT: Duration = Duration::from_hours(30 * 24);
 
 /// Errors that depend only on the request, and their reasons: it has crashed the processes that ran it.
 const DEADLY: [&str; 2] = ["NODES_DIED", "REQUEST_BLOCKED"];

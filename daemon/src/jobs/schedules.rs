@@ -44,7 +44,7 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Nodes are asked again after this time, because a deploy may have changed a type.
-const ASK_INTERVAL: Duration = Duration::from_secs(60);
+const ASK_INTERVAL: Duration = Duration::from_mins(1);
 
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 

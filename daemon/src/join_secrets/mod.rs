@@ -9,7 +9,6 @@
 mod kubernetes;
 
 use std::{
-    convert::Infallible,
     str::FromStr,
     sync::Arc,
     time::{Duration, SystemTime},
@@ -32,13 +31,13 @@ use crate::{
 };
 
 /// A token is replaced after half of this, so pods can join although the cluster's API was away for a weekend.
-const TOKEN_LIFETIME: Duration = Duration::from_secs(7 * 86_400);
+const TOKEN_LIFETIME: Duration = Duration::from_hours(7 * 24);
 
 /// Short, because pods wait for the first token. Each look is one request for each Secret.
 const LOOK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Failures that last longer are a problem. Shorter ones are a notice, because the token in the Secret is still valid.
-const PATIENCE: Duration = Duration::from_secs(3_600);
+const PATIENCE: Duration = Duration::from_hours(1);
 
 /// A Secret, and the role of the pods that join with its token.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,7 +84,7 @@ pub(crate) async fn keep_filled(
     secrets: Vec<JoinSecret>,
     certificates: Arc<Certificates>,
     mut fleet: watch::Receiver<Option<mpsc::Sender<FleetMessage>>>,
-) -> Infallible {
+) -> ! {
     let mut created = vec![None; secrets.len()];
     let mut failing_since = None;
     while !secrets.is_empty() && fleet.wait_for(Option::is_some).await.is_ok() {

@@ -1,6 +1,6 @@
 //! The launcher `command`: runs a program that starts a node somewhere else.
 
-use std::{ffi::OsStr, process::Stdio, time::Duration};
+use std::{ffi::OsStr, mem::DropGuard, process::Stdio, time::Duration};
 
 use futures_util::{
     FutureExt as _,
@@ -76,7 +76,9 @@ pub(crate) async fn run_to_end(
     let begun = Instant::now();
     command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = command.spawn().map_err(|error| format!("cannot run {program}: {error}"))?;
-    let group = child.id().map(|id| Group(Pid::from_raw(id.cast_signed())));
+    // Killing fails if the group has ended in the meantime.
+    let kill_group = |id: u32| _ = killpg(Pid::from_raw(id.cast_signed()), Signal::SIGKILL);
+    let group = child.id().map(|id| DropGuard::new(id, kill_group));
     let (stdin, stderr) = (child.stdin.take(), child.stderr.take());
     // The program need not read it.
     let writing = async { stdin?.write_all(input.as_bytes()).await.ok() };
@@ -119,16 +121,6 @@ pub(crate) async fn run_to_end(
                 humantime::format_duration(patience)
             ))
         }
-    }
-}
-
-/// Kills a process group when it is dropped.
-struct Group(Pid);
-
-impl Drop for Group {
-    fn drop(&mut self) {
-        // This fails if the group has ended in the meantime.
-        let _ = killpg(self.0, Signal::SIGKILL);
     }
 }
 

@@ -16,8 +16,8 @@ use nix::{
 use procfs::process::Stat;
 use wardkeep_server::whole_file;
 
-/// A process on this machine, identified across reuse of its PID.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// A process on this machine, identified across reuse of its PID. The default stands for one that could not be started.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Process {
     pub(crate) pid: u32,
     /// Start time in clock ticks since boot. 0 on systems without `/proc`.
@@ -28,11 +28,6 @@ impl Process {
     /// Returns the process that has this PID now.
     pub(crate) fn of(pid: u32) -> Self {
         Self { pid, started: stat(pid).map_or(0, |stat| stat.starttime) }
-    }
-
-    /// Stands for a process that could not be started.
-    pub(crate) fn none() -> Self {
-        Self { pid: 0, started: 0 }
     }
 
     /// Whether the process still runs.

@@ -177,8 +177,8 @@ impl Children {
                 let how = format!("cannot start {}: {error}", launch.program.display());
                 tracing::error!(%node, "{how}");
                 // Register an empty process, so that the failure is reported as an exit.
-                self.processes.insert(node.clone(), Process::none());
-                self.exits.push(Box::pin(async move { (node, Process::none(), how) }));
+                self.processes.insert(node.clone(), Process::default());
+                self.exits.push(Box::pin(async move { (node, Process::default(), how) }));
             }
         }
     }

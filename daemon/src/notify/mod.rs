@@ -6,7 +6,6 @@ mod recipient;
 
 use std::{
     collections::BTreeMap,
-    convert::Infallible,
     io,
     path::{Path, PathBuf},
     time::Duration,
@@ -43,7 +42,7 @@ pub(crate) async fn run(
     data_dir: Option<PathBuf>,
     failures: watch::Sender<Vec<String>>,
     errors: ErrorBuffer,
-) -> Infallible {
+) -> ! {
     let file = data_dir.map(|dir| dir.join(FILE));
     let (mut recipients, mut running) =
         (load(file.as_deref()).await.unwrap_or_default(), FuturesUnordered::new());

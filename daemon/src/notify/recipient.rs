@@ -27,7 +27,7 @@ const MAX_LINES: usize = 10;
 const MAX_PROBLEMS: usize = 10_000;
 
 /// A ward that gets a problem this long after its replicas has a cause of its own.
-const UNRELATED_AFTER: Duration = Duration::from_secs(60);
+const UNRELATED_AFTER: Duration = Duration::from_mins(1);
 
 /// Stands for all kinds of problems that a service can have. In a crash loop they take turns.
 const ANY_KIND: &str = "service";

@@ -138,7 +138,7 @@ impl Steward {
     /// The members that a failure affects, in start order, including the one that failed.
     fn affected(&self, name: &str, failed: &Member) -> Vec<Member> {
         let mut members = self.members(name);
-        let strategy = self.groups.get(name).map(|group| group.spec.strategy).unwrap_or_default();
+        let strategy = self.groups.get(name).map_or_default(|group| group.spec.strategy);
         match (strategy, members.iter().position(|member| member == failed)) {
             (Strategy::OneForAll, _) => members,
             (Strategy::RestForOne, Some(at)) => members.split_off(at),

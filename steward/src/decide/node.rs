@@ -208,7 +208,7 @@ impl Steward {
 
     /// The wards of a node in start order.
     fn wards_of(&self, name: &NodeName) -> Vec<WardId> {
-        let order = self.nodes.get(name).map(|node| node.order.as_slice()).unwrap_or_default();
+        let order = self.nodes.get(name).map_or_default(|node| node.order.as_slice());
         self.wards.ids(order).cloned().collect()
     }
 

@@ -15,10 +15,10 @@ use crate::{
 
 /// A try has succeeded when the wards have run twice as long as before their last failure, plus this time.
 const MIN_PROOF: Duration = Duration::from_secs(2);
-const MAX_PROOF: Duration = Duration::from_secs(60);
+const MAX_PROOF: Duration = Duration::from_mins(1);
 
 /// If a ward is quarantined again this soon after it has recovered, its pauses go on growing.
-const RELAPSE_WITHIN: Duration = Duration::from_secs(60);
+const RELAPSE_WITHIN: Duration = Duration::from_mins(1);
 
 impl Steward {
     /// Tries what it quarantines again: after 10 s, then at doubling pauses of up to 5 minutes. Without this, or with

@@ -132,7 +132,7 @@ impl Steward {
         let Some(ward) = self.ward_mut(id).filter(|ward| ward.phase == Phase::Starting) else { return };
         ward.verdict = Verdict::Healthy;
         ward.enter(Phase::Running, active_now);
-        let cause = ward.cause.take().map(|cause| *cause).unwrap_or_default();
+        let cause = ward.cause.take().map_or_default(|cause| *cause);
         self.wards.mark_alive(id, active_now);
         self.note(None, Some(id), What::WardRunning, cause);
     }

@@ -156,4 +156,4 @@ pub(crate) struct GaveUp {
 }
 
 /// How long a node may take to restart when it is asked to. After that, the restart counts as failed.
-pub const ESCALATION_PATIENCE: Duration = Duration::from_secs(60);
+pub const ESCALATION_PATIENCE: Duration = Duration::from_mins(1);

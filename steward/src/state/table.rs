@@ -93,7 +93,7 @@ impl Table {
                 u32::try_from(self.wards.len() - 1).unwrap_or(NO_PLACE)
             }
         };
-        let places = self.by_node.get(&id.node).map(Vec::as_slice).unwrap_or_default();
+        let places = self.by_node.get(&id.node).map_or_default(Vec::as_slice);
         let at = places.partition_point(|place| self.by_name(*place, &id) == Ordering::Less);
         self.by_node.entry(id.node).or_default().insert(at, place);
         place

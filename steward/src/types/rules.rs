@@ -42,5 +42,5 @@ impl Retry {
     pub const FIRST_PAUSE: Duration = Duration::from_secs(10);
 
     /// The longest one, including its jitter.
-    pub const LONGEST_PAUSE: Duration = Duration::from_secs(300);
+    pub const LONGEST_PAUSE: Duration = Duration::from_mins(5);
 }

@@ -170,7 +170,7 @@ impl Default for Backoff {
         Self {
             first: Duration::from_millis(200),
             max: Duration::from_secs(30),
-            reset: Duration::from_secs(60),
+            reset: Duration::from_mins(1),
         }
     }
 }
@@ -224,11 +224,11 @@ impl Default for Config {
             restart_burst: 50,
             restart_refill: Duration::from_millis(100),
             relaunch_after: Duration::from_secs(15),
-            escalation_pause: Duration::from_secs(3_600),
-            escalation_gap: Duration::from_secs(300),
+            escalation_pause: Duration::from_hours(1),
+            escalation_gap: Duration::from_mins(5),
             leaked_threads: 16,
-            attend_timeout: Duration::from_secs(60),
-            forget_left_after: Duration::from_secs(3_600),
+            attend_timeout: Duration::from_mins(1),
+            forget_left_after: Duration::from_hours(1),
             own_lateness: Duration::from_secs(1),
             seed: 0,
         }

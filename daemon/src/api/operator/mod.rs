@@ -113,7 +113,7 @@ impl Api {
         if let Some(supervisor) = &mut fleet.supervisor {
             supervisor.notify_failures = self.notify_failures.borrow().clone();
             supervisor.leadership = Some(self.leadership.borrow().clone()).filter(|it| !it.store.is_empty());
-            supervisor.stop_waits_for = self.up.as_ref().map(PartOfUp::stop_waits_for).unwrap_or_default();
+            supervisor.stop_waits_for = self.up.as_ref().map_or_default(PartOfUp::stop_waits_for);
             supervisor.job_queues = self.jobs.borrow().queues.clone();
             if let Some(certificates) = &self.certificates {
                 (supervisor.certificate_problems, supervisor.certificate_notices) =
@@ -245,7 +245,7 @@ impl Api {
             _ if is_away => {
                 "the node does not answer; if its process has ended, its output says why".to_owned()
             }
-            ward => ward.map(|ward| ward.status).unwrap_or_default(),
+            ward => ward.map_or_default(|ward| ward.status),
         };
         if error.reason() != "NOT_SEEN" || why.is_empty() {
             return error;
@@ -330,7 +330,7 @@ fn find_node(fleet: &v1::Fleet, name: &str) -> Option<v1::Node> {
 }
 
 fn boot(node: &v1::Node) -> &str {
-    node.info.as_ref().map(|info| info.boot_id.as_str()).unwrap_or_default()
+    node.info.as_ref().map_or_default(|info| info.boot_id.as_str())
 }
 
 #[tonic::async_trait]
@@ -602,7 +602,7 @@ impl Api {
             after: request.after_sequence,
             since: request.since.map(millis),
             newest: request.limit as usize,
-            groups: group.map(|group| view::chain(&fleet, &group)).unwrap_or_default(),
+            groups: group.map_or_default(|group| view::chain(&fleet, &group)),
             node: request.node,
             ward: request.ward,
         }

@@ -82,7 +82,7 @@ impl Reader {
                 }
             }
             if last.is_some() || output.dropped > 0 {
-                let boot_id = self.wanted.boot.map(|boot| boot.to_string()).unwrap_or_default();
+                let boot_id = self.wanted.boot.map_or_default(|boot| boot.to_string());
                 return Ok(Some(v1::WardOutput { lines: output.lines, dropped: output.dropped, boot_id }));
             }
         }

@@ -3,7 +3,7 @@
 //! Each figure has at most [`POINTS`] values. At first a value covers a few seconds. Whenever there is no room for more,
 //! pairs of values are merged, until each covers a minute. From then on, the oldest is dropped.
 
-use std::{collections::HashMap, convert::Infallible, sync::Arc, time::Duration};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use chrono::{DateTime, Utc};
 use tokio::{
@@ -63,10 +63,7 @@ fn figures(trend: &mut v1::Trend) -> [&mut Vec<f32>; 6] {
 }
 
 /// Samples the snapshots that the fleet publishes.
-pub(crate) async fn record(
-    fleet: watch::Receiver<Arc<v1::Fleet>>,
-    trends: watch::Sender<Trends>,
-) -> Infallible {
+pub(crate) async fn record(fleet: watch::Receiver<Arc<v1::Fleet>>, trends: watch::Sender<Trends>) -> ! {
     let mut ticks = interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {

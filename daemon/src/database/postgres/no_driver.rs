@@ -1,12 +1,12 @@
 //! Stands in for the driver without the feature `postgres`. No address is valid, so nothing else can be called.
 
-use std::{convert::Infallible, fmt, path::Path, time::Duration};
+use std::{fmt, path::Path, time::Duration};
 
 use super::statement::Statement;
 use crate::{database::Row, error::StoreError};
 
 #[derive(Clone, Debug)]
-pub struct Address(Infallible);
+pub struct Address(!);
 
 impl Address {
     pub(crate) fn parse(_: &str, _: Option<&Path>) -> Result<Self, StoreError> {
@@ -20,7 +20,7 @@ impl fmt::Display for Address {
     }
 }
 
-pub(crate) struct Connection(Infallible);
+pub(crate) struct Connection(!);
 
 impl Connection {
     pub(crate) fn new(address: Address) -> Self {

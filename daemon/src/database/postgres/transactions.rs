@@ -21,7 +21,7 @@ use crate::{
 pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 
 /// How long the reader of an export, or the writer of an import, may pause.
-const TRANSFER_PATIENCE: Duration = Duration::from_secs(3_600);
+const TRANSFER_PATIENCE: Duration = Duration::from_hours(1);
 
 /// Most statements that wait.
 const MAX_WAITING: usize = 500;

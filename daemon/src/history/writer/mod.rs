@@ -35,7 +35,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Interval at which old entries are removed.
-const TRIM_INTERVAL: Duration = Duration::from_secs(60);
+const TRIM_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Pause between two batches while there is more to remove, so that writes are not held up.
 const TRIM_PAUSE: Duration = Duration::from_millis(20);

@@ -107,7 +107,7 @@ impl JobBook {
             for (since, mut delivery) in runnable {
                 let job = &mut delivery.job;
                 let avoided = self.places_to_avoid(job)?;
-                let lacking = offers.lacking.get(&job.method).map(Vec::as_slice).unwrap_or_default();
+                let lacking = offers.lacking.get(&job.method).map_or_default(Vec::as_slice);
                 let able = places.clone().filter(|place| !lacking.contains(place));
                 let free = able.clone().filter(|place| !avoided.contains(place));
                 let least = free.min_by_key(|place| load.get(place).copied().unwrap_or_default());

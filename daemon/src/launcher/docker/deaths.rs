@@ -29,7 +29,7 @@ use crate::launcher::{
 const RESTART_GRACE: Duration = Duration::from_secs(1);
 
 /// Pauses between attempts to reach an engine.
-const RECONNECT_PAUSES: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(60);
+const RECONNECT_PAUSES: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_mins(1);
 
 /// Most containers that are checked at the same time. Further ones are ignored.
 const MAX_CHECKS: usize = 1_024;
