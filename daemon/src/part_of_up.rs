@@ -19,7 +19,7 @@ const OWN_NODE_CONNECTS_WITHIN: Duration = Duration::from_secs(15);
 #[derive(Clone)]
 pub(crate) struct PartOfUp {
     started: Instant,
-    own_node: String,
+    pub(crate) own_node: String,
     pub(crate) project: Option<v1::ProjectMarks>,
     directory: watch::Receiver<Arc<v1::DirectoryView>>,
     stop_waits_for: watch::Receiver<String>,
@@ -33,10 +33,6 @@ impl PartOfUp {
         stop_waits_for: watch::Receiver<String>,
     ) -> Self {
         Self { started: Instant::now(), own_node, project, directory, stop_waits_for }
-    }
-
-    pub(crate) fn own_node(&self) -> &str {
-        &self.own_node
     }
 
     /// Empty unless `up` shuts down.

@@ -14,7 +14,7 @@ use futures_util::{
 };
 use tokio::{
     net::TcpListener,
-    sync::{Notify, mpsc, oneshot, watch},
+    sync::{Notify, mpsc, watch},
     task::JoinSet,
     time::sleep,
 };
@@ -51,7 +51,10 @@ use crate::{
     certificates::Certificates,
     epoch,
     error::NAME,
-    fleet::{fatal_requests, messages::FleetMessage},
+    fleet::{
+        fatal_requests,
+        messages::{FleetMessage, ask},
+    },
     history,
     jobs::{self, Jobs},
     join_secrets,
@@ -360,11 +363,9 @@ async fn show_role(
 
 /// Completes when the task that makes the decisions has had a turn, or at once if this supervisor does not lead.
 async fn answers(fleet: &watch::Receiver<Option<mpsc::Sender<FleetMessage>>>) {
-    let (inbox, (answer, answered)) = (fleet.borrow().clone(), oneshot::channel());
-    if let Some(inbox) = inbox
-        && inbox.send(FleetMessage::Ping { answer }).await.is_ok()
-    {
-        let _ = answered.await;
+    let inbox = fleet.borrow().clone();
+    if let Some(inbox) = inbox {
+        ask(&inbox, |answer| FleetMessage::Ping { answer }).await;
     }
 }
 

@@ -142,7 +142,7 @@ impl Term {
             jobs: job_stats.clone(),
             certificates: lasting.certificates.clone(),
         };
-        let reloads = operator.reloads(lasting.reload.clone());
+        let reloads = operator.clone().reloads(lasting.reload.clone());
         let recording = operator::trends::record(picture.subscribe(), trends);
         let published = operator.clone();
         let notifying = notify::run(
@@ -219,14 +219,14 @@ impl Term {
             epoch,
             launchers: Launchers::new(config.launches.clone(), containers),
             config,
-            own_node: lasting.up.as_ref().map(|up| up.own_node().to_owned()),
+            own_node: lasting.up.as_ref().map(|up| up.own_node.clone()),
             file: lasting.file.clone(),
             open_to: lasting.open_to,
             error_buffer: error_buffer.clone(),
             jobs: job_stats,
             applied: lasting.config.clone(),
         };
-        let outbox = Outbox::new(history, followers, &state, path, max_bytes, lease);
+        let outbox = Outbox::new(history, followers, &state, path, lease);
         let snapshots = Snapshots::new(picture, lasting.view.clone(), lasting.watchers.clone());
         deciding.spawn(Fleet::new(settings, state, outbox, snapshots, orders, fatal_requests).run(inbox));
         lasting.fleet.send_replace(Some(to_fleet.clone()));

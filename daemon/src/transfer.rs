@@ -15,7 +15,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::{
     database::{
-        Database, Param, params, placeholders,
+        Database, as_params, params, placeholders,
         postgres::{
             driver::Address,
             transactions::{Postgres, User},
@@ -268,8 +268,8 @@ impl Stores {
     fn insert(&mut self, table: &Table, cells: Vec<Cell>) -> Result<(), StoreError> {
         let values = cells.into_iter().map(Cell::into_value).collect::<Result<Vec<_>, _>>()?;
         let (columns, places) = (table.columns.join(", "), placeholders(values.len()));
-        let values: Vec<_> = values.iter().map(|value| value as &dyn Param).collect();
-        self.of(table).execute(&format!("INSERT INTO {} ({columns}) VALUES ({places})", table.name), &values)
+        let sql = format!("INSERT INTO {} ({columns}) VALUES ({places})", table.name);
+        self.of(table).execute(&sql, &as_params(&values))
     }
 }
 

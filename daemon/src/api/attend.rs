@@ -5,7 +5,7 @@ use std::{mem::DropGuard, sync::Arc};
 
 use futures_util::{Stream, stream};
 use tokio::{
-    sync::{Semaphore, mpsc, oneshot, watch},
+    sync::{Semaphore, mpsc, watch},
     time::{Duration, timeout},
 };
 use tonic::{Code, Request, Response, Status, Streaming};
@@ -21,7 +21,7 @@ use crate::{
     fleet::{
         errors::report,
         fatal_requests,
-        messages::{Attach, Claim, FleetMessage, SessionId},
+        messages::{Attach, Claim, FleetMessage, SessionId, ask},
         validate,
     },
 };
@@ -88,11 +88,8 @@ impl Stewardship for Attend {
         died.iter_mut().for_each(truncate::dead_process);
         let boot = validate::node(&node).map_err(|what| refuse(protocol(what), &self.error_buffer))?;
         self.speaks_as_itself(&node, "ClaimName")?;
-        let (answer, answered) = oneshot::channel();
-        let claim = FleetMessage::Claim(Box::new(Claim { node, boot, died, answer }));
-        let ending = || Error::from(SupervisorError::ShuttingDown);
-        self.fleet.send(claim).await.map_err(|_| ending())?;
-        answered.await.map_err(|_| ending())??;
+        let claim = |answer| FleetMessage::Claim(Box::new(Claim { node, boot, died, answer }));
+        ask(&self.fleet, claim).await.ok_or_else(|| Error::from(SupervisorError::ShuttingDown))??;
         let rules = Some(self.rules.borrow().clone());
         Ok(Response::new(v1::ClaimNameResponse { rules }))
     }
@@ -157,12 +154,11 @@ async fn next_message(up: &mut Streaming<v1::NodeMessage>) -> Result<Option<v1::
 
 /// `None` if the node has gone before it has said anything.
 async fn first_message(up: &mut Streaming<v1::NodeMessage>) -> Result<Option<v1::Hello>, Error> {
-    match timeout(HELLO_TIMEOUT, next_message(up)).await {
-        Ok(Ok(Some(v1::NodeMessage { kind: Some(Up::Hello(hello)) }))) => Ok(Some(hello)),
-        Ok(Ok(Some(_))) => Err(protocol("its first message is not Hello")),
-        Ok(Ok(None)) => Ok(None),
-        Ok(Err(error)) => Err(error),
-        Err(_) => Err(protocol(format!("no Hello within {HELLO_TIMEOUT:?}"))),
+    let late = |_| protocol(format!("no Hello within {HELLO_TIMEOUT:?}"));
+    match timeout(HELLO_TIMEOUT, next_message(up)).await.map_err(late)?? {
+        Some(v1::NodeMessage { kind: Some(Up::Hello(hello)) }) => Ok(Some(hello)),
+        Some(_) => Err(protocol("its first message is not Hello")),
+        None => Ok(None),
     }
 }
 

@@ -55,8 +55,7 @@ pub(crate) trait Database: Send {
     fn query_all(&mut self, bulk: &Bulk, rows: Vec<Values>) -> Result<Vec<Row>, StoreError> {
         let mut found = Vec::new();
         for row in &rows {
-            let params: Vec<_> = row.iter().map(|value| value as &dyn Param).collect();
-            found.append(&mut self.query(bulk.one, &params)?);
+            found.append(&mut self.query(bulk.one, &as_params(row))?);
         }
         Ok(found)
     }
@@ -128,6 +127,10 @@ impl dyn Database + '_ {
         );
         self.execute(&sql, values)
     }
+}
+
+pub(crate) fn as_params(values: &[Value]) -> Vec<&dyn Param> {
+    values.iter().map(|value| value as &dyn Param).collect()
 }
 
 /// `?1, ?2, ...`

@@ -120,6 +120,10 @@ impl Book {
         &self.deploys
     }
 
+    pub(crate) fn get(&self, id: &str) -> Option<&Deploy> {
+        self.deploys.iter().find(|it| it.id == id)
+    }
+
     pub(crate) fn releases(&self, ward: &str) -> Option<&ServiceReleases> {
         self.services.get(ward).map(|service| &service.releases)
     }
@@ -258,8 +262,7 @@ impl Book {
             }
         }
         self.watch(fleet, now);
-        let wards = Vec::from_iter(fleet.releases.iter().map(|it| &it.ward));
-        wards.into_iter().for_each(|ward| self.maintain(ward, now));
+        fleet.releases.iter().for_each(|it| self.maintain(&it.ward, now));
         for ward in fleet.wards.iter().filter(|it| it.copies.is_some()) {
             self.inform(ward, fleet);
             self.take_back(ward, fleet);
@@ -419,7 +422,7 @@ impl Book {
         if is_going_back && !is_over {
             return;
         }
-        let known = self.deploys.iter().find(|it| it.id == deploy);
+        let known = self.get(&deploy);
         let outcome = known.map_or(Outcome::Aborted, Deploy::outcome);
         let DeployRequest { candidate, undo, .. } =
             known.and_then(|it| it.request.clone()).unwrap_or_default();

@@ -1,6 +1,6 @@
 //! Whether the counts of a trial show a release that is broken, or one that has changed.
 
-use std::{collections::BTreeSet, slice::from_ref, time::Duration};
+use std::{slice::from_ref, time::Duration};
 
 use wardkeep_proto::{
     protocol::http::is_http,
@@ -22,6 +22,7 @@ use wardkeep_server::{
 };
 
 use super::{
+    distinct,
     odds::{Bad, DOUBTFUL, SURE, weigh, weigh_all},
     plan::Kind,
     warm_up,
@@ -396,13 +397,11 @@ pub(super) fn of(deploy: &Deploy) -> Findings {
         changed: changed.map(reason),
         doubt,
         has_only_failed: found.iter().any(|it| it.what == Symptom::OnlyFails),
-        unexpected_changes: entries(intended()),
-        breaking_changes: entries(intended().filter(|it| it.what != Symptom::ChangesReplies)),
+        unexpected_changes: distinct(intended().map(Sign::change)),
+        breaking_changes: distinct(
+            intended().filter(|it| it.what != Symptom::ChangesReplies).map(Sign::change),
+        ),
     }
-}
-
-fn entries<'a>(signs: impl Iterator<Item = &'a Sign>) -> Vec<String> {
-    BTreeSet::from_iter(signs.map(Sign::change)).into_iter().collect()
 }
 
 #[cfg(test)]

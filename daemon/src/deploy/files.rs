@@ -7,7 +7,7 @@ use wardkeep_report::format::{list, quoted};
 use wardkeep_server::deploys::releases::is_same;
 
 /// What a node runs, and what its files have.
-fn marks(target: &DeployTarget) -> Option<(&ReleaseMarks, &ReleaseMarks)> {
+pub(super) fn marks(target: &DeployTarget) -> Option<(&ReleaseMarks, &ReleaseMarks)> {
     let trial = target.trial.as_ref()?;
     trial.old_release.as_ref().zip(trial.new_release.as_ref())
 }

@@ -33,7 +33,7 @@ mod undo_check;
 mod warm_up;
 pub(crate) mod watch;
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use chrono::{DateTime, Utc};
 use prost_types::Timestamp;
@@ -195,9 +195,8 @@ fn enter(deploy: &mut Deploy, stage: Stage, current: usize, now: DateTime<Utc>) 
     }
 }
 
-/// Does what is due. Returns whether the stage has changed.
-pub(crate) fn advance(deploy: &mut Deploy, now: DateTime<Utc>, is_forgotten: impl Fn(&str) -> bool) -> bool {
-    let before = place(deploy);
+/// Does what is due.
+pub(crate) fn advance(deploy: &mut Deploy, now: DateTime<Utc>, is_forgotten: impl Fn(&str) -> bool) {
     match deploy.stage() {
         Stage::End | Stage::Unspecified => {}
         Stage::Back => go_back(deploy, now, is_forgotten),
@@ -209,7 +208,6 @@ pub(crate) fn advance(deploy: &mut Deploy, now: DateTime<Utc>, is_forgotten: imp
             }
         }
     }
-    before != place(deploy)
 }
 
 fn place(deploy: &Deploy) -> (Stage, u32, u32, ReleaseCommandState, usize) {
@@ -231,12 +229,8 @@ fn add_up(deploy: &mut Deploy) {
     (deploy.shadow, deploy.canary) =
         (sum(trials().flat_map(|it| &it.shadow)), sum(trials().flat_map(|it| &it.canary)));
     deploy.coverage = trials().filter_map(|it| it.coverage).reduce(add_coverage);
-    deploy.skipped_routes = trials().flat_map(|it| it.skipped_routes.clone()).collect();
-    deploy.skipped_routes.sort_unstable();
-    deploy.skipped_routes.dedup();
-    deploy.left_out_routes = trials().flat_map(|it| it.left_out_routes.clone()).collect();
-    deploy.left_out_routes.sort_unstable();
-    deploy.left_out_routes.dedup();
+    deploy.skipped_routes = distinct(trials().flat_map(|it| it.skipped_routes.clone()));
+    deploy.left_out_routes = distinct(trials().flat_map(|it| it.left_out_routes.clone()));
     if let Some(compared) = trials().find(|it| it.schemas_compared) {
         deploy.schemas_compared = true;
         deploy.schema_changes.clone_from(&compared.schema_changes);
@@ -246,6 +240,11 @@ fn add_up(deploy: &mut Deploy) {
         let calls = target.trial.as_ref().map(|it| (new_calls(&it.shadow), new_calls(&it.canary)));
         (target.shadow_calls, target.canary_calls) = calls.unwrap_or_default();
     }
+}
+
+/// Sorted, and each once.
+fn distinct(names: impl Iterator<Item = String>) -> Vec<String> {
+    BTreeSet::from_iter(names).into_iter().collect()
 }
 
 /// `later` is that of the later candidate. Nodes may have had the same requests.
@@ -387,11 +386,7 @@ fn order_targets(deploy: &mut Deploy) {
         target.in_place = trial.in_place;
         target.image.clone_from(&trial.image);
         target.notes.clone_from(&trial.notes);
-        target.unchanged = trial
-            .old_release
-            .as_ref()
-            .zip(trial.new_release.as_ref())
-            .is_some_and(|(old, new)| is_same(old, new));
+        target.unchanged = files::marks(target).is_some_and(|(old, new)| is_same(old, new));
     }
     deploy.targets.sort_by_key(|target| (release_command::reported(target).is_none(), target.unchanged));
 

@@ -20,6 +20,8 @@ use wardkeep_server::deploys::{
     releases::{MAX_NODES, MAX_RELEASES, has_content, identify, is_same},
 };
 
+use super::files;
+
 /// So many of the latest releases are kept whatever their state is. Of the others, rejected ones are kept longest.
 const LATEST: usize = 4;
 
@@ -97,10 +99,10 @@ fn number_running(
 
 /// Each node with its old and its new release.
 fn reported(deploy: &Deploy) -> impl Iterator<Item = (&str, &ReleaseMarks, &ReleaseMarks)> {
-    deploy.targets.iter().filter_map(|target| {
-        let trial = target.trial.as_ref()?;
-        Some((&*target.node, trial.old_release.as_ref()?, trial.new_release.as_ref()?))
-    })
+    deploy
+        .targets
+        .iter()
+        .filter_map(|target| files::marks(target).map(|(old, new)| (&*target.node, old, new)))
 }
 
 /// Why a trial of what the nodes have found in their files would mislead.

@@ -20,7 +20,7 @@ use wardkeep_report::{
 };
 use wardkeep_server::deploys::FAILURES_TO_SUSPECT;
 
-use super::kept_release::kept;
+use super::{distinct, kept_release::kept};
 
 /// One restart may be an accident.
 const RESTARTS: u32 = 2;
@@ -86,7 +86,7 @@ pub(crate) fn failing_methods(service: &str, fleet: &Fleet) -> Vec<String> {
     let all = fleet.wards.iter().filter(|it| short_name(it) == service).flat_map(methods);
     let has_never_worked = |it: &CallResults| it.failures_total > 0 && it.failures_total == it.calls_total;
     let failing = all.filter(|it| it.failed_in_a_row > 0 && fails_now(it) || has_never_worked(it));
-    BTreeSet::from_iter(failing.map(|it| it.name.clone())).into_iter().collect()
+    distinct(failing.map(|it| it.name.clone()))
 }
 
 impl Watch {

@@ -102,13 +102,7 @@ impl Fleet {
         let mut begun = deploy::begin(new_id().to_string(), request, targets, now);
         deploy::add_followers(&mut begun, followers);
         begun.failed_before = match undo_check(&begun) {
-            Some(check) => self
-                .deploys
-                .deploys()
-                .iter()
-                .filter(|it| it.id == check.deploy)
-                .flat_map(|it| it.failed_before.clone())
-                .collect(),
+            Some(check) => self.deploys.get(&check.deploy).map_or_default(|it| it.failed_before.clone()),
             None => deploy::watch::failing_methods(Subject::of(&begun).name(), &self.snapshots.latest()),
         };
         let id = begun.id.clone();
@@ -250,7 +244,7 @@ impl Fleet {
             return;
         }
         self.next_look_at_deploys = Some(Instant::now() + INTERVAL);
-        self.snapshots.counters_changed |= self.deploys.deploys().iter().any(is_running);
+        self.snapshots.counters_changed |= self.deploys.any_running().is_some();
         self.deploy_contents.follow(self.deploys.deploys());
         self.deploys.advance(&self.snapshots.latest(), self.deploy_time());
         self.carry_out_deploys();
@@ -258,11 +252,7 @@ impl Fleet {
 
     /// When [`Self::continue_deploys`] has to be called again. Without a deploy, reports of nodes come often enough.
     pub(crate) fn deploys_due(&self) -> Option<Instant> {
-        self.deploys
-            .deploys()
-            .iter()
-            .any(is_running)
-            .then(|| self.next_look_at_deploys.unwrap_or_else(Instant::now))
+        self.deploys.any_running().map(|_| self.next_look_at_deploys.unwrap_or_else(Instant::now))
     }
 
     fn carry_out_deploys(&mut self) {

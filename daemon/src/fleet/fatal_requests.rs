@@ -23,6 +23,7 @@ use wardkeep_proto::{date, patterns::ANY_SERVICE, prefix, timestamp, v1};
 
 use self::evidence::{Cleared, Evidence, MEMORY, Running, Scene, Verdict, service_of};
 use crate::fleet::{
+    errors::place,
     node_record::{NodeRecord, Nodes, WardRecord},
     validate::MAX_WARDS,
 };
@@ -304,24 +305,16 @@ fn scene(event: &v1::Event) -> Scene {
         at: date(event.at).unwrap_or_default(),
         process: event.boot_id.clone(),
         node: event.node.clone(),
-        place: place(event),
+        place: place(&event.node, &event.ward),
         is_recalled: false,
         has_stalled: false,
     }
 }
 
-/// Where something happened: a node, or a ward of it.
-fn place(event: &v1::Event) -> String {
-    if event.ward.is_empty() { event.node.clone() } else { format!("{}/{}", event.node, event.ward) }
-}
-
 /// The methods of these requests in a sentence, each once.
 pub(crate) fn methods(requests: &[v1::RequestId]) -> String {
-    let mut methods: Vec<_> =
-        requests.iter().map(|request| wardkeep_proto::protocol::full_name(&request.method)).collect();
-    methods.sort_unstable();
-    methods.dedup();
-    methods.join(", ")
+    let methods = requests.iter().map(|request| wardkeep_proto::protocol::full_name(&request.method));
+    Vec::from_iter(BTreeSet::from_iter(methods)).join(", ")
 }
 
 /// The key with which the nodes of this supervisor hash requests. With a data directory it stays the same, so that

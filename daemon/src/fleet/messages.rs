@@ -93,6 +93,16 @@ pub(crate) enum FleetMessage {
     Shutdown,
 }
 
+/// Sends a question to the fleet task, and waits for the answer. `None` if the task has ended, or dropped it.
+pub(crate) async fn ask<T>(
+    fleet: &mpsc::Sender<FleetMessage>,
+    question: impl FnOnce(oneshot::Sender<T>) -> FleetMessage,
+) -> Option<T> {
+    let (answer, answered) = oneshot::channel();
+    fleet.send(question(answer)).await.ok()?;
+    answered.await.ok()
+}
+
 impl From<LauncherEvent> for FleetMessage {
     fn from(news: LauncherEvent) -> Self {
         Self::Launcher(news)

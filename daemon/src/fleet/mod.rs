@@ -148,7 +148,7 @@ impl Fleet {
         }
     }
 
-    /// Runs until it is shut down. Returns the configuration as it was last applied.
+    /// Runs until it is shut down.
     pub(crate) async fn run(mut self, mut inbox: mpsc::Receiver<FleetMessage>) {
         let (epoch, version) = (self.settings.epoch, env!("CARGO_PKG_VERSION"));
         let what =
@@ -306,7 +306,10 @@ impl Fleet {
                 }
             }
             FleetMessage::StartScheduled(due) => self.start_scheduled(&due.0, &due.1),
-            FleetMessage::ApplySupervisorConfig { now, wanted } => self.apply_supervisor_config(*now, wanted),
+            FleetMessage::ApplySupervisorConfig { now, wanted } => {
+                let outcome = self.reconfigure(*now, &wanted);
+                let _ = wanted.answer.send(outcome);
+            }
             FleetMessage::ApplyNodeConfig { node, wanted } => self.apply_node_config(&node, wanted),
             FleetMessage::GetFleet { answer } => {
                 if self.snapshots.state_changed {
@@ -333,9 +336,7 @@ impl Fleet {
                 }
                 self.keep_errors(records, &Clock::default());
             }
-            FleetMessage::ReadOutput { wanted, answer } => {
-                self.read_output(&wanted, answer);
-            }
+            FleetMessage::ReadOutput { wanted, answer } => self.read_output(&wanted, answer),
             FleetMessage::FindAttempts { asked, answers } => {
                 for session in self.nodes.values_mut().filter_map(|record| record.session.as_mut()) {
                     session.find_attempts(&asked, &answers);

@@ -30,7 +30,7 @@ use crate::{
     history::{
         pending::{CommandKind, Lane, PendingCommand},
         queue::Failing,
-        store::{Away, Change, HoldKey, KnownNode, Retention, State, Write},
+        store::{Away, Change, HoldKey, KnownNode, State, Write},
         writer::History,
     },
     launcher::LauncherCommand,
@@ -82,7 +82,6 @@ pub(crate) struct Outbox {
     failure_reported: bool,
     /// The file of the history. `None`: in memory only.
     path: Option<PathBuf>,
-    max_bytes: u64,
     /// How long decisions have waited for the disk.
     pub(crate) write_latency: Histogram,
     /// `None`: there is no other supervisor.
@@ -97,7 +96,6 @@ impl Outbox {
         followers: broadcast::Sender<Arc<v1::Event>>,
         state: &State,
         path: Option<PathBuf>,
-        max_bytes: u64,
         lease: Option<Lease>,
     ) -> Self {
         Self {
@@ -113,7 +111,6 @@ impl Outbox {
             stuck: None,
             failure_reported: false,
             path,
-            max_bytes,
             write_latency: Histogram::new(WRITE_BUCKETS),
             lease,
         }
@@ -122,12 +119,6 @@ impl Outbox {
     /// The channel on which followers get events.
     pub(crate) fn followers() -> broadcast::Sender<Arc<v1::Event>> {
         broadcast::Sender::new(MAX_FOLLOWER_LAG)
-    }
-
-    /// Changes how much of the history is kept.
-    pub(crate) fn retain(&mut self, retention: Retention) {
-        self.max_bytes = retention.max_bytes;
-        self.history.retain(retention);
     }
 
     // --- drafting ---
@@ -319,7 +310,7 @@ impl Outbox {
             durable: self.path.is_some(),
             path: self.path.as_ref().map_or_default(|path| path.display().to_string()),
             bytes: progress.used,
-            max_bytes: self.max_bytes,
+            max_bytes: self.history.retention.borrow().max_bytes,
             not_written_since: failing.as_ref().map(|failing| timestamp(failing.since)),
             not_written_why: failing.map_or_default(|failing| failing.why),
             dropped: progress.dropped,
@@ -397,7 +388,7 @@ mod tests {
     use tokio::{sync::oneshot, time::timeout};
 
     use super::*;
-    use crate::history::disk::Disk;
+    use crate::history::{disk::Disk, store::Retention};
 
     /// The history is on a slow disk: each write waits until the test sends a message.
     fn outbox() -> (Outbox, std::sync::mpsc::Sender<()>, broadcast::Receiver<Arc<v1::Event>>) {
@@ -411,7 +402,7 @@ mod tests {
         let (history, followers) = (History::start(store, retention, 0), Outbox::followers());
         let follower = followers.subscribe();
         let state = State { last_sequence: 7, ..State::default() };
-        let outbox = Outbox::new(history, followers, &state, None, 0, None);
+        let outbox = Outbox::new(history, followers, &state, None, None);
         (outbox, answer, follower)
     }
 

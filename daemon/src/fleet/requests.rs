@@ -240,12 +240,7 @@ impl Fleet {
     // --- configuration files ---
 
     /// Applies the supervisor's own file. `now` is what it contains now.
-    pub(crate) fn apply_supervisor_config(&mut self, now: SupervisorConfig, wanted: ConfigRequest) {
-        let outcome = self.reconfigure(now, &wanted);
-        let _ = wanted.answer.send(outcome);
-    }
-
-    fn reconfigure(&mut self, mut now: SupervisorConfig, wanted: &ConfigRequest) -> ConfigAnswer {
+    pub(crate) fn reconfigure(&mut self, mut now: SupervisorConfig, wanted: &ConfigRequest) -> ConfigAnswer {
         let changes = config_diff::diff(&self.settings.config.entries, &now.entries);
         let outcome = v1::ConfigOutcome { changes, ..Default::default() };
         if wanted.dry_run {
@@ -268,7 +263,7 @@ impl Fleet {
         self.record_changes("", &others, wanted);
         self.steward.configure(now.steward);
         let (max_age, max_bytes) = now.history;
-        self.outbox.retain(Retention { max_age, max_bytes });
+        self.outbox.history.retention.send_replace(Retention { max_age, max_bytes });
         let before = std::mem::replace(&mut self.settings.config, now.clone());
         self.fatal_requests.deaths = now.block_after_deaths;
         self.settings.applied.send_replace(now.clone());

@@ -407,12 +407,7 @@ impl Fleet {
                     "without --observe, a request to {} would have been blocked: {why}",
                     methods(requests)
                 );
-                self.add_event(v1::Event {
-                    at,
-                    kind: v1::EventKind::Steward.into(),
-                    text,
-                    ..Default::default()
-                });
+                self.add_event(v1::Event { at, ..new_event(v1::EventKind::Steward, "", "", text) });
                 continue;
             }
             let error = SupervisorError::FatalRequest { method: request.method.clone(), why };

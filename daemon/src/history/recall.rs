@@ -72,16 +72,14 @@ pub(crate) fn recall(state: &State, now: Millis, time: Time) -> Memory {
     let mut memory = Memory::default();
     let mut boots: BTreeMap<&str, u128> = BTreeMap::new();
     for event in &state.decisions {
-        match event.kind() {
-            v1::EventKind::NodeAttended => on_attended(&mut memory, &mut boots, event),
-            _ => {
-                // A node reports what it did on its own before its `NodeAttended` event, so this may be the
-                // first event of its new boot.
-                if !event.boot_id.is_empty() {
-                    on_attended(&mut memory, &mut boots, event);
-                }
-                on_decision(&mut memory, event, clock);
-            }
+        let attends = event.kind() == v1::EventKind::NodeAttended;
+        // A node reports what it did on its own before its `NodeAttended` event, so any event may be the first of
+        // its new boot.
+        if attends || !event.boot_id.is_empty() {
+            on_attended(&mut memory, &mut boots, event);
+        }
+        if !attends {
+            on_decision(&mut memory, event, clock);
         }
     }
     for (id, ward) in &mut memory.wards {
@@ -131,11 +129,11 @@ fn on_attended<'a>(memory: &mut Memory, boots: &mut BTreeMap<&'a str, u128>, eve
 fn on_decision(memory: &mut Memory, event: &v1::Event, clock: Clock) {
     use v1::EventKind as K;
     let Some(decision) = &event.decision else { return };
+    let at = clock.past(event.at.map_or(0, millis));
     if decision.restarts_node {
-        memory.escalated.insert(event.node.as_str().into(), clock.past(event.at.map_or(0, millis)));
+        memory.escalated.insert(event.node.as_str().into(), at);
         return reset_groups(memory, &decision.groups);
     }
-    let at = clock.past(event.at.map_or(0, millis));
     if event.group.is_empty() {
         return on_ungrouped_decision(memory, event, at);
     }

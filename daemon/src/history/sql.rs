@@ -11,7 +11,7 @@ use wardkeep_proto::v1;
 
 use crate::{
     database::{
-        Database, Param, Params, Row, body, number, params,
+        Database, Params, Row, as_params, body, number, params,
         sqlite::{Schema, Sqlite},
     },
     error::StoreError,
@@ -253,10 +253,6 @@ impl SqlStore {
         let size = self.estimate("event", "sequence")? + self.estimate("error", "number")?;
         Ok(*self.estimate.insert(size))
     }
-}
-
-fn as_params(values: &[Value]) -> Vec<&dyn Param> {
-    values.iter().map(|value| value as &dyn Param).collect()
 }
 
 /// Translates the filter's node, ward and groups into SQL conditions and their parameters (after, limit,

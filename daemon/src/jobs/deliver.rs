@@ -79,10 +79,6 @@ pub(super) fn channel_to(node: &v1::NodeInfo, tls: Option<Credentials>) -> Repli
 }
 
 impl Link {
-    fn to(node: &v1::NodeInfo, tls: Option<Credentials>) -> Self {
-        Self { node: node.clone(), channel: channel_to(node, tls), given_up: CancellationToken::new() }
-    }
-
     /// Sends a job, and waits for its reply for as long as the node answers the steward.
     async fn ask(&self, job: &v1::Job, request: Vec<u8>) -> Outcome {
         tokio::select! {
@@ -277,7 +273,8 @@ impl Deliveries {
         if old.is_some_and(|old| old.node.boot_id == node.boot_id) {
             return;
         }
-        let mut link = Link::to(node, self.tls.clone());
+        let channel = channel_to(node, self.tls.clone());
+        let mut link = Link { node: node.clone(), channel, given_up: CancellationToken::new() };
         match old {
             // It has restarted in place. A reply may be on its way, and a call that waited at its socket reaches the
             // new image. Either ends by itself with a known outcome.

@@ -94,12 +94,8 @@ impl Children {
         for node in self.processes.keys() {
             match log::rotate(dir, node, log::MAX_BYTES) {
                 Ok(false) => {}
-                Ok(true) => {
-                    tracing::debug!(%node, "rotated its log to {node}.log.1")
-                }
-                Err(error) => {
-                    tracing::warn!(%node, %error, "cannot rotate its log")
-                }
+                Ok(true) => tracing::debug!(%node, "rotated its log to {node}.log.1"),
+                Err(error) => tracing::warn!(%node, %error, "cannot rotate its log"),
             }
         }
     }
@@ -116,9 +112,7 @@ impl Children {
     fn write_pid_file(&mut self, node: &str, process: &Process) {
         let Some(dir) = &self.data_dir else { return };
         match pidfile::remember(dir, node, process) {
-            Ok(()) => {
-                tracing::debug!(%node, pid = process.pid, "wrote its PID file")
-            }
+            Ok(()) => tracing::debug!(%node, pid = process.pid, "wrote its PID file"),
             Err(error) => {
                 tracing::warn!(%node, %error, "cannot write its PID file yet; a supervisor that starts now would start the node a second time");
                 self.unsaved.insert(node.to_owned());

@@ -13,13 +13,10 @@ pub(crate) mod process;
 
 use std::time::Duration;
 
-use tokio::{
-    sync::{mpsc, oneshot},
-    time::timeout,
-};
+use tokio::{sync::mpsc, time::timeout};
 use wardkeep_server::metrics::Family;
 
-use crate::fleet::messages::FleetMessage;
+use crate::fleet::messages::{FleetMessage, ask};
 
 /// If there are more wards than this, none has series of its own. The same goes for groups.
 pub(crate) const MAX_WARD_SERIES: usize = 10_000;
@@ -30,11 +27,7 @@ const FLEET_TIMEOUT: Duration = Duration::from_secs(5);
 /// The metrics of a supervisor, which has a fleet while it leads. `None` if that does not answer.
 pub(crate) async fn of_fleet(fleet: Option<mpsc::Sender<FleetMessage>>) -> Option<Vec<Family>> {
     let Some(fleet) = fleet else { return Some(families::of_standby(process::own().as_ref())) };
-    let request = async {
-        let (answer, answered) = oneshot::channel();
-        fleet.send(FleetMessage::Measure { answer }).await.ok()?;
-        answered.await.ok()
-    };
+    let request = ask(&fleet, |answer| FleetMessage::Measure { answer });
     let measured = timeout(FLEET_TIMEOUT, request).await.ok()??;
     Some(families::families(&measured, process::own().as_ref()))
 }

@@ -19,24 +19,17 @@ use crate::{
 
 impl Api {
     /// Applies the supervisor's own file whenever it is notified, which SIGHUP does.
-    pub(crate) fn reloads(&self, notified: Arc<Notify>) -> impl Future<Output = ()> + use<> {
-        let api = self.clone();
-        async move {
-            loop {
-                notified.notified().await;
-                let request = v1::ConfigRequest {
-                    reason: "its process received SIGHUP".to_owned(),
-                    ..Default::default()
-                };
-                match api.apply(&request).await {
-                    Ok(outcome) if outcome.hosted_from_code => {
-                        tracing::warn!("there is no configuration file to apply");
-                    }
-                    Ok(outcome) => {
-                        tracing::info!("configuration applied: {} changes", outcome.changes.len())
-                    }
-                    Err(error) => error.log(),
+    pub(crate) async fn reloads(self, notified: Arc<Notify>) {
+        loop {
+            notified.notified().await;
+            let request =
+                v1::ConfigRequest { reason: "its process received SIGHUP".to_owned(), ..Default::default() };
+            match self.apply(&request).await {
+                Ok(outcome) if outcome.hosted_from_code => {
+                    tracing::warn!("there is no configuration file to apply");
                 }
+                Ok(outcome) => tracing::info!("configuration applied: {} changes", outcome.changes.len()),
+                Err(error) => error.log(),
             }
         }
     }

@@ -35,7 +35,7 @@ use crate::{
     api::{Answer, access, truncate},
     error::{self, SupervisorError},
     fleet::{
-        messages::{FleetMessage, OperatorRequest},
+        messages::{FleetMessage, OperatorRequest, ask},
         view,
     },
     history::{
@@ -143,9 +143,7 @@ impl Api {
 
     /// Sends a message to the fleet, and waits for the answer.
     async fn ask<T>(&self, question: impl FnOnce(oneshot::Sender<T>) -> FleetMessage) -> Result<T, Error> {
-        let (answer, answered) = oneshot::channel();
-        self.fleet.send(question(answer)).await.map_err(|_| SupervisorError::ShuttingDown)?;
-        Ok(answered.await.map_err(|_| SupervisorError::ShuttingDown)?)
+        Ok(ask(&self.fleet, question).await.ok_or(SupervisorError::ShuttingDown)?)
     }
 
     /// Waits until a request has taken effect. `seen` looks at each new snapshot. It returns `Some` when the
@@ -381,13 +379,8 @@ impl Operator for Api {
         truncate::id(&mut id);
         let mut calls = vec![id];
         if calls[0].is_empty() {
-            calls = self
-                .attempts(Vec::new(), None)
-                .await?
-                .attempts
-                .into_iter()
-                .map(|attempt| attempt.call_id)
-                .collect();
+            let latest = self.attempts(Vec::new(), None).await?;
+            calls = latest.attempts.into_iter().map(|attempt| attempt.call_id).collect();
             // IDs begin with their time.
             calls.sort_by(|a, b| b.cmp(a));
             calls.dedup();

@@ -75,10 +75,8 @@ impl From<StoreError> for Unusable {
 pub(crate) async fn migrate(address: &Address) -> Result<(), Unusable> {
     let mut connection = Connection::new(address.clone());
     if !has_tables(&mut connection).await? {
-        let create =
-            vec![Statement::begin(WRITING, PATIENCE), Statement::Script(FIRST.into()), Statement::commit()];
         // It also fails if another supervisor was faster.
-        if let Err(error) = connection.begin(create, PATIENCE).await
+        if let Err(error) = run(&mut connection, WRITING, Statement::Script(FIRST.into())).await
             && !has_tables(&mut connection).await?
         {
             return Err(error.into());
@@ -113,14 +111,17 @@ pub(crate) async fn migrate(address: &Address) -> Result<(), Unusable> {
     Ok(())
 }
 
+/// Runs a statement in a transaction of its own.
+async fn run(connection: &mut Connection, mode: &str, statement: Statement) -> Result<Vec<Row>, StoreError> {
+    connection.begin(vec![Statement::begin(mode, PATIENCE), statement, Statement::commit()], PATIENCE).await
+}
+
 /// Also refuses a database in which this role cannot create the tables, or cannot use them.
 async fn has_tables(connection: &mut Connection) -> Result<bool, Unusable> {
-    let look = vec![
-        Statement::begin(READING, PATIENCE),
-        Statement::new(LOOK, params![TABLES])?,
-        Statement::commit(),
-    ];
-    let row = connection.begin(look, PATIENCE).await?.pop().unwrap_or(Row(Vec::new()));
+    let row = run(connection, READING, Statement::new(LOOK, params![TABLES])?)
+        .await?
+        .pop()
+        .unwrap_or(Row(Vec::new()));
     let (encoding, role): (String, String) = (row.get(0)?, row.get(1)?);
     let (may_create, has_tables, may_use): (bool, bool, bool) = (row.get(2)?, row.get(3)?, row.get(4)?);
     Err(Unusable::ForGood(StoreError(match encoding.as_str() {
@@ -154,9 +155,7 @@ pub(super) async fn complete_keys(address: Address) {
                     left.join(", ")
                 );
             }
-            Err(why) => {
-                tracing::debug!("store: cannot add primary keys yet: {why}")
-            }
+            Err(why) => tracing::debug!("store: cannot add primary keys yet: {why}"),
         }
     }
 }
@@ -164,10 +163,8 @@ pub(super) async fn complete_keys(address: Address) {
 /// Returns the tables that this role may not change. Each table has a short transaction of its own, so a leader at work
 /// neither waits long nor deadlocks with it.
 async fn add_keys(connection: &mut Connection) -> Result<Vec<String>, StoreError> {
-    let transaction =
-        |mode, statement| vec![Statement::begin(mode, PATIENCE), statement, Statement::commit()];
     let mut left = Vec::new();
-    for row in connection.begin(transaction(READING, Statement::new(WITHOUT_KEY, &[])?), PATIENCE).await? {
+    for row in run(connection, READING, Statement::new(WITHOUT_KEY, &[])?).await? {
         let (table, is_owner): (String, bool) = (row.get(0)?, row.get(1)?);
         match KEYS.iter().find(|(name, _)| *name == table) {
             Some((_, column)) if is_owner => {
@@ -177,7 +174,7 @@ async fn add_keys(connection: &mut Connection) -> Result<Vec<String>, StoreError
                     THEN ALTER TABLE {table} ADD PRIMARY KEY ({column}); END IF; END $$",
                     KEY_PATIENCE.as_millis()
                 );
-                connection.begin(transaction(WRITING, Statement::Script(add)), PATIENCE).await?;
+                run(connection, WRITING, Statement::Script(add)).await?;
             }
             Some(_) => left.push(format!("wardkeep.{table}")),
             None => {}

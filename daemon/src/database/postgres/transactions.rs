@@ -109,12 +109,12 @@ impl Postgres {
         }
     }
 
+    /// Outside of a transaction, the statement gets one of its own.
     fn run_now(&mut self, statement: Statement, only_reads: bool) -> Result<Vec<Row>, StoreError> {
-        if self.transaction.is_some() { self.send(statement) } else { self.alone(statement, only_reads) }
-    }
+        if self.transaction.is_some() {
+            return self.send(statement);
+        }
 
-    /// Runs a statement in a transaction of its own.
-    fn alone(&mut self, statement: Statement, only_reads: bool) -> Result<Vec<Row>, StoreError> {
         if only_reads {
             self.begin_snapshot()?
         } else {

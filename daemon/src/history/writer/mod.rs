@@ -55,7 +55,8 @@ pub(crate) struct History {
     shared: Arc<Shared>,
     /// Closed when the writer has ended.
     progress: watch::Receiver<Progress>,
-    retention: watch::Sender<Retention>,
+    /// How much is kept. A change applies from the next write or trim on.
+    pub(crate) retention: watch::Sender<Retention>,
     /// Runs the writer in simulations.
     #[cfg(any(test, feature = "testing"))]
     task: tokio::task::JoinSet<()>,
@@ -121,11 +122,6 @@ impl History {
             task: Default::default(),
         };
         (history, writer)
-    }
-
-    /// Changes how much is kept.
-    pub(crate) fn retain(&self, retention: Retention) {
-        self.retention.send_replace(retention);
     }
 
     /// Queues a write and returns its ticket. The write is durable once [`Progress::written`] has reached the
