@@ -457,11 +457,9 @@ impl Steward {
         if self.queue.is_empty() && self.budget_spent_noted && self.budget.is_full(self.now) {
             self.budget_spent_noted = false;
         }
-        while let Some((&ticket, _)) = self.queue.first_key_value() {
-            if self.budget.next(self.now) > self.now {
-                break;
-            }
-            let Some(id) = self.queue.remove(&ticket) else { break };
+        while self.budget.next(self.now) <= self.now
+            && let Some((_, id)) = self.queue.pop_first()
+        {
             let ready = self.ready(&id.node);
             let Some(pending) = self.ward_mut(&id).and_then(|ward| ward.pending.as_mut()) else { continue };
             pending.ticket = None;

@@ -171,15 +171,14 @@ impl Steward {
         let (now, active_now) = (self.now, self.active_now());
         let Some(node) = self.node_mut(name).filter(|node| node.attached && !node.exited) else { return };
         (node.heard, node.heard_active) = (Some(now), active_now);
-        let lagging = node.lagging;
-        if mem::replace(&mut node.suspected, lagging) != lagging {
-            self.suspicions += 1;
-        }
-        let Some(node) = self.nodes.get_mut(name) else { return };
         if let Some(launch) = &mut node.launch {
             launch.heard();
         }
-        if node.verdict == Verdict::Unreachable {
+        let was_unreachable = node.verdict == Verdict::Unreachable;
+        if mem::replace(&mut node.suspected, node.lagging) != node.lagging {
+            self.suspicions += 1;
+        }
+        if was_unreachable {
             self.judge_node(name, Verdict::Healthy, Cause::because("heard again"));
             // The groups of some wards may have given up while the node was unreachable.
             for id in self.wards_of(name).into_iter().filter(|id| self.is_up(id)).collect::<Vec<_>>() {

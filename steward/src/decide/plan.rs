@@ -5,7 +5,7 @@
 //! back. While a plan starts its wards, a nested group may get a plan of its own. The outer plan then waits
 //! for it.
 
-use std::{sync::Arc, time::Duration};
+use std::{ops::ControlFlow, sync::Arc, time::Duration};
 
 use crate::{
     state::{AfterStop, Group, Intent, Pending, Plan},
@@ -61,9 +61,8 @@ impl Steward {
             } else if plan.below.iter().any(|name| self.has_plan(name)) {
                 return None;
             } else if let Some(id) = plan.starts.front().cloned() {
-                match self.drive_start(&id, plan.due, plan.cause.clone()) {
-                    Step::Wait(wake) => return wake,
-                    Step::Next => {}
+                if let ControlFlow::Break(wake) = self.drive_start(&id, plan.due, plan.cause.clone()) {
+                    return wake;
                 }
                 self.groups.get_mut(name)?.plan.as_mut()?.starts.pop_front();
                 self.release(&id);
@@ -118,32 +117,27 @@ impl Steward {
         true
     }
 
-    fn drive_start(&mut self, id: &WardId, due: Time, cause: Cause) -> Step {
+    /// Starts a ward. Breaks if the plan has to wait: for the next event of the ward, or until the given time.
+    fn drive_start(&mut self, id: &WardId, due: Time, cause: Cause) -> ControlFlow<Option<Time>> {
         let (now, active_now) = (self.now, self.active_now());
         if !self.ready(&id.node) {
-            return Step::Next;
+            return ControlFlow::Continue(());
         }
-        let Some(ward) = self.wards.get(id) else { return Step::Next };
+        let Some(ward) = self.wards.get(id) else { return ControlFlow::Continue(()) };
         let until = ward.since().saturating_add(START_PATIENCE);
         match ward.phase {
             // It may wait for a ward that comes later in the plan.
-            Phase::Backoff if self.waits.contains_key(id) => Step::Next,
+            Phase::Backoff if self.waits.contains_key(id) => ControlFlow::Continue(()),
             Phase::Stopped | Phase::Backoff if ward.intent == Intent::Up => {
                 if ward.pending.as_ref().is_none_or(|pending| pending.due.is_none()) {
                     let before = ward.pending.as_ref().map(|pending| (pending.cause.clone(), pending.free));
                     let (cause, free) = before.unwrap_or((cause, false));
                     self.wait(id, Pending { due: Some(due.max(now)), cause, free, ticket: None });
                 }
-                Step::Wait(None)
+                ControlFlow::Break(None)
             }
-            Phase::Starting if active_now < until => Step::Wait(Some(self.to_real(until))),
-            _ => Step::Next,
+            Phase::Starting if active_now < until => ControlFlow::Break(Some(self.to_real(until))),
+            _ => ControlFlow::Continue(()),
         }
     }
-}
-
-enum Step {
-    /// Wait for the next event of the ward, or until this time.
-    Wait(Option<Time>),
-    Next,
 }

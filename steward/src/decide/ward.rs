@@ -374,11 +374,10 @@ impl Steward {
 
     /// Changes what happens after a stop that is in progress.
     fn change_order(&mut self, id: &WardId, then: AfterStop, cause: Cause) {
-        let grace = self.wards.get(id).map_or(Duration::ZERO, |ward| ward.spec().grace);
         let active_now = self.active_now();
         let Some(ward) = self.ward_mut(id) else { return };
         let sent = ward.order.as_ref().map_or(Some(active_now), |order| order.sent);
-        ward.order = Some(Box::new(StopOrder { then, grace, cause, sent }));
+        ward.order = Some(Box::new(StopOrder { then, grace: ward.spec().grace, cause, sent }));
     }
 
     /// Does what is due for a ward.
@@ -462,7 +461,7 @@ impl Steward {
         }
         let Some(pending) = self.wards.get(id).and_then(|ward| ward.pending.as_ref()) else { return };
         let (free, cause) = (pending.free, pending.cause.clone());
-        if free || (self.queue.is_empty() && self.budget.take(now)) {
+        if free || self.take_restart(now) {
             return self.start(id, cause, !free);
         }
         let ticket = self.next_ticket;
@@ -478,8 +477,8 @@ impl Steward {
 
     pub(crate) fn replace_ward(&mut self, id: &WardId, cause: Cause) {
         let runs = |ward: &Ward| ward.phase == Phase::Running && ward.spec().restart != Restart::Temporary;
-        let is_free = self.ready(&id.node) && !self.is_planned(id) && self.queue.is_empty();
-        if self.wards.get(id).is_some_and(runs) && is_free && self.budget.take(self.now) {
+        let is_free = self.ready(&id.node) && !self.is_planned(id);
+        if self.wards.get(id).is_some_and(runs) && is_free && self.take_restart(self.now) {
             self.order_stop(id, AfterStop::Restart, None, cause);
             if let Some(ward) = self.ward_mut(id) {
                 ward.restarts += 1;

@@ -72,7 +72,9 @@ impl Node {
         self.detector.restarted();
         self.lagging = false;
         if let Some(launch) = &mut self.launch {
-            launch.attended();
+            launch.awaited = false;
+            launch.ends_old = false;
+            launch.heard();
         }
     }
 
@@ -112,12 +114,6 @@ pub(crate) struct Launch {
 }
 
 impl Launch {
-    /// Records that a session began.
-    pub(crate) fn attended(&mut self) {
-        (self.awaited, self.ends_old) = (false, false);
-        self.heard();
-    }
-
     pub(crate) fn heard(&mut self) {
         (self.due, self.last) = (None, None);
     }
