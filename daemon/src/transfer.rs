@@ -15,7 +15,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::{
     database::{
-        Database, as_params, params, placeholders,
+        Database, params, placeholders,
         postgres::{
             driver::Address,
             transactions::{Postgres, User},
@@ -268,8 +268,7 @@ impl Stores {
     fn insert(&mut self, table: &Table, cells: Vec<Cell>) -> Result<(), StoreError> {
         let values = cells.into_iter().map(Cell::into_value).collect::<Result<Vec<_>, _>>()?;
         let (columns, places) = (table.columns.join(", "), placeholders(values.len()));
-        let sql = format!("INSERT INTO {} ({columns}) VALUES ({places})", table.name);
-        self.of(table).execute(&sql, &as_params(&values))
+        self.of(table).execute(&format!("INSERT INTO {} ({columns}) VALUES ({places})", table.name), &values)
     }
 }
 

@@ -3,14 +3,20 @@
 //! The history and the jobs have the same tables in both, and write the SQL that both understand. Parameters are `?1`,
 //! `?2` and so on. Values have SQLite's five types.
 
-mod parameters;
 pub(crate) mod postgres;
 pub(crate) mod sqlite;
 
 use rusqlite::types::{FromSql, Type, Value};
 
-pub(crate) use self::parameters::{Param, Params, params};
 use crate::error::StoreError;
+
+/// The parameters of a statement. It copies them: rusqlite cannot read a borrowed one back for the other engine.
+macro_rules! params {
+    ($($param:expr),* $(,)?) => {
+        &[$(rusqlite::types::Value::from($param.to_owned())),*]
+    };
+}
+pub(crate) use params;
 
 /// A statement that is run for many rows.
 pub(crate) struct Bulk {
@@ -41,10 +47,10 @@ pub(crate) trait Database: Send {
     fn rollback(&mut self);
 
     /// Runs a statement. In a transaction, it may only be sent with a later call, which then gets its error.
-    fn execute(&mut self, sql: &str, params: Params<'_>) -> Result<(), StoreError>;
+    fn execute(&mut self, sql: &str, params: &[Value]) -> Result<(), StoreError>;
 
     /// Runs a statement, and returns its rows.
-    fn query(&mut self, sql: &str, params: Params<'_>) -> Result<Vec<Row>, StoreError>;
+    fn query(&mut self, sql: &str, params: &[Value]) -> Result<Vec<Row>, StoreError>;
 
     /// Like [`execute`](Self::execute), for many rows.
     fn execute_all(&mut self, bulk: &Bulk, rows: Vec<Values>) -> Result<(), StoreError> {
@@ -55,7 +61,7 @@ pub(crate) trait Database: Send {
     fn query_all(&mut self, bulk: &Bulk, rows: Vec<Values>) -> Result<Vec<Row>, StoreError> {
         let mut found = Vec::new();
         for row in &rows {
-            found.append(&mut self.query(bulk.one, &as_params(row))?);
+            found.append(&mut self.query(bulk.one, row)?);
         }
         Ok(found)
     }
@@ -96,18 +102,14 @@ impl dyn Database + '_ {
     pub(crate) fn rows<T>(
         &mut self,
         sql: &str,
-        params: Params<'_>,
+        params: &[Value],
         convert: impl Fn(&Row) -> Result<T, StoreError>,
     ) -> Result<Vec<T>, StoreError> {
         self.query(sql, params)?.iter().map(convert).collect()
     }
 
     /// Runs a query that returns one value at most.
-    pub(crate) fn value<T: FromSql>(
-        &mut self,
-        sql: &str,
-        params: Params<'_>,
-    ) -> Result<Option<T>, StoreError> {
+    pub(crate) fn value<T: FromSql>(&mut self, sql: &str, params: &[Value]) -> Result<Option<T>, StoreError> {
         Ok(self.rows(sql, params, |row| row.get(0))?.pop().flatten())
     }
 
@@ -116,7 +118,7 @@ impl dyn Database + '_ {
         &mut self,
         table: &str,
         (key, others): (&str, &str),
-        values: Params<'_>,
+        values: &[Value],
     ) -> Result<(), StoreError> {
         let new = others.split(',').map(|column| format!("excluded.{}", column.trim()));
         let (places, new) = (placeholders(values.len()), new.collect::<Vec<_>>().join(", "));
@@ -127,10 +129,6 @@ impl dyn Database + '_ {
         );
         self.execute(&sql, values)
     }
-}
-
-pub(crate) fn as_params(values: &[Value]) -> Vec<&dyn Param> {
-    values.iter().map(|value| value as &dyn Param).collect()
 }
 
 /// `?1, ?2, ...`

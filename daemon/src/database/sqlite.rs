@@ -12,10 +12,12 @@ use std::{
     time::Duration,
 };
 
-use rusqlite::{Connection, ErrorCode, TransactionBehavior, config::DbConfig};
+use rusqlite::{
+    Connection, ErrorCode, TransactionBehavior, config::DbConfig, params_from_iter, types::Value,
+};
 
 use crate::{
-    database::{Database, Params, Row},
+    database::{Database, Row},
     disk,
     error::StoreError,
 };
@@ -226,17 +228,18 @@ impl Database for Sqlite {
         self.in_transaction = false;
     }
 
-    fn execute(&mut self, sql: &str, params: Params<'_>) -> Result<(), StoreError> {
+    fn execute(&mut self, sql: &str, params: &[Value]) -> Result<(), StoreError> {
         self.check_transaction()?;
-        self.db.prepare_cached(sql)?.execute(bound(params))?;
+        self.db.prepare_cached(sql)?.execute(params_from_iter(params))?;
         Ok(())
     }
 
-    fn query(&mut self, sql: &str, params: Params<'_>) -> Result<Vec<Row>, StoreError> {
+    fn query(&mut self, sql: &str, params: &[Value]) -> Result<Vec<Row>, StoreError> {
         self.check_transaction()?;
         let mut statement = self.db.prepare_cached(sql)?;
         let columns = statement.column_count();
-        let rows = statement.query_map(bound(params), |row| (0..columns).map(|at| row.get(at)).collect())?;
+        let rows = statement
+            .query_map(params_from_iter(params), |row| (0..columns).map(|at| row.get(at)).collect())?;
         Ok(rows.map(|values| values.map(Row)).collect::<Result<_, _>>()?)
     }
 
@@ -337,10 +340,6 @@ fn make_private(database: &Path) {
     }
 }
 
-fn bound(params: Params<'_>) -> impl rusqlite::Params {
-    rusqlite::params_from_iter(params.iter().map(|param| param.value()))
-}
-
 impl From<rusqlite::Error> for StoreError {
     fn from(error: rusqlite::Error) -> Self {
         match error.sqlite_error_code() {
@@ -386,7 +385,7 @@ mod tests {
         let size = || fs::metadata(dir.path().join("db-wal")).unwrap().len().cast_signed();
         export.begin_snapshot().unwrap();
         export.query("SELECT count(*) FROM t", &[]).unwrap();
-        writer.execute("INSERT INTO t VALUES (zeroblob(?1))", &[&(2 * WAL_BYTES)]).unwrap();
+        writer.execute("INSERT INTO t VALUES (zeroblob(?1))", &[(2 * WAL_BYTES).into()]).unwrap();
         assert!(size() > WAL_BYTES);
         drop(export);
         assert_eq!(size(), 0);

@@ -11,7 +11,7 @@ use wardkeep_proto::v1;
 
 use crate::{
     database::{
-        Database, Params, Row, as_params, body, number, params,
+        Database, Row, body, number, params,
         sqlite::{Schema, Sqlite},
     },
     error::StoreError,
@@ -84,7 +84,7 @@ impl SqlStore {
     }
 
     /// Runs a query that returns one number.
-    fn number(&mut self, sql: &str, params: Params<'_>) -> Result<Option<u64>, StoreError> {
+    fn number(&mut self, sql: &str, params: &[Value]) -> Result<Option<u64>, StoreError> {
         Ok(self.db.value(sql, params)?.map(i64::unsigned_abs))
     }
 
@@ -182,7 +182,7 @@ impl SqlStore {
         }
         let (parts, values) = conditions(filter, after, filter.newest);
         let sql = format!("SELECT min(sequence) FROM ({}) AS newest", union("sequence", &parts, "DESC"));
-        let first = self.number(&sql, &as_params(&values))?;
+        let first = self.number(&sql, &values)?;
         Ok(first.map_or(after, |first| first.saturating_sub(1)))
     }
 
@@ -195,7 +195,7 @@ impl SqlStore {
         limit: usize,
     ) -> Result<Vec<v1::Event>, StoreError> {
         let (parts, values) = conditions(filter, after, limit);
-        self.db.rows(&union("body, sequence", &parts, "ASC"), &as_params(&values), body)
+        self.db.rows(&union("body, sequence", &parts, "ASC"), &values, body)
     }
 
     /// Returns up to `limit` errors whose ID starts with `id`, ordered by ID.
@@ -291,7 +291,7 @@ fn remove(
     db: &mut dyn Database,
     (table, key): (&str, &str),
     which: &str,
-    params: Params<'_>,
+    params: &[Value],
 ) -> Result<usize, StoreError> {
     let rows = format!("SELECT {key} FROM {table} WHERE {which} LIMIT {TRIM_BATCH}");
     Ok(db.query(&format!("DELETE FROM {table} WHERE {key} IN ({rows}) RETURNING 1"), params)?.len())

@@ -74,7 +74,7 @@ impl PostgresLease {
             DELETE FROM supervisor WHERE seen_at < clock_timestamp() - interval '1 day'";
         let statements = vec![
             Statement::Script(forget.into()),
-            Statement::new(sql, params![self.own])?,
+            Statement::new(sql, params![self.own]),
             Statement::commit(),
         ];
         self.begin(WRITING, statements).await.map(drop)
@@ -118,12 +118,12 @@ impl LeaseStore for PostgresLease {
             ON CONFLICT (address) DO UPDATE SET seen_at = excluded.seen_at";
         // On a full disk, it can still follow the leader.
         let _ = self.list(here).await;
-        let rows = self.begin(READING, vec![Statement::new(LOOK, &[])?, Statement::commit()]).await?;
+        let rows = self.begin(READING, vec![Statement::new(LOOK, &[]), Statement::commit()]).await?;
         self.seen(&rows)
     }
 
     async fn take(&mut self) -> Result<Option<u64>, StoreError> {
-        let take = Statement::new(TAKE, params![self.own, number(self.length.as_millis())])?;
+        let take = Statement::new(TAKE, params![self.own, number(self.length.as_millis())]);
         // The COMMIT goes separately. If this waits too long for the last leader's writes, it must not take effect later.
         let epoch = self.begin(WRITING, vec![take]).await?.first().map(|row| row.unsigned(0)).transpose()?;
         let rest =
@@ -133,12 +133,12 @@ impl LeaseStore for PostgresLease {
     }
 
     async fn renew(&mut self, epoch: u64) -> Result<bool, StoreError> {
-        let renew = Statement::new(RENEW, params![number(epoch), number(self.length.as_millis())])?;
+        let renew = Statement::new(RENEW, params![number(epoch), number(self.length.as_millis())]);
         Ok(!self.begin(WRITING, vec![renew, Statement::commit()]).await?.is_empty())
     }
 
     async fn release(&mut self, epoch: u64, highest: u64) -> Result<(), StoreError> {
-        let release = Statement::new(RELEASE, params![number(epoch), number(highest)])?;
+        let release = Statement::new(RELEASE, params![number(epoch), number(highest)]);
         let notify = Statement::Script(format!("NOTIFY {CHANNEL}"));
         self.begin(WRITING, vec![release, notify, Statement::commit()]).await.map(drop)
     }

@@ -87,7 +87,7 @@ pub(crate) async fn migrate(address: &Address) -> Result<(), Unusable> {
     let locked = vec![
         Statement::begin(WRITING, PATIENCE),
         Statement::Script("LOCK TABLE version IN EXCLUSIVE MODE".into()),
-        Statement::new(VERSION, &[])?,
+        Statement::new(VERSION, &[]),
     ];
     let rows = connection.begin(locked, PATIENCE).await?;
     let (version, is_owner) = match rows.first() {
@@ -102,7 +102,7 @@ pub(crate) async fn migrate(address: &Address) -> Result<(), Unusable> {
     let mut statements = Vec::new();
     for (from, migration) in MIGRATIONS.into_iter().enumerate().filter(|(from, _)| number(*from) >= version) {
         statements.push(Statement::Script(migration.into()));
-        statements.push(Statement::new("UPDATE version SET number = ?1", params![number(from + 1)])?);
+        statements.push(Statement::new("UPDATE version SET number = ?1", params![number(from + 1)]));
     }
     statements.push(Statement::commit());
     connection.go_on(statements, PATIENCE).await?;
@@ -118,7 +118,7 @@ async fn run(connection: &mut Connection, mode: &str, statement: Statement) -> R
 
 /// Also refuses a database in which this role cannot create the tables, or cannot use them.
 async fn has_tables(connection: &mut Connection) -> Result<bool, Unusable> {
-    let row = run(connection, READING, Statement::new(LOOK, params![TABLES])?)
+    let row = run(connection, READING, Statement::new(LOOK, params![TABLES]))
         .await?
         .pop()
         .unwrap_or(Row(Vec::new()));
@@ -164,7 +164,7 @@ pub(super) async fn complete_keys(address: Address) {
 /// neither waits long nor deadlocks with it.
 async fn add_keys(connection: &mut Connection) -> Result<Vec<String>, StoreError> {
     let mut left = Vec::new();
-    for row in run(connection, READING, Statement::new(WITHOUT_KEY, &[])?).await? {
+    for row in run(connection, READING, Statement::new(WITHOUT_KEY, &[])).await? {
         let (table, is_owner): (String, bool) = (row.get(0)?, row.get(1)?);
         match KEYS.iter().find(|(name, _)| *name == table) {
             Some((_, column)) if is_owner => {

@@ -4,10 +4,7 @@ use std::time::Duration;
 
 use rusqlite::types::{Type, Value};
 
-use crate::{
-    database::{Bulk, Param, Params, Values},
-    error::StoreError,
-};
+use crate::database::{Bulk, Values};
 
 /// SQL with its parameters.
 #[derive(Debug)]
@@ -21,11 +18,8 @@ pub(crate) enum Statement {
 }
 
 impl Statement {
-    pub(crate) fn new(sql: &str, params: Params<'_>) -> Result<Self, StoreError> {
-        let owned = |param: &&dyn Param| {
-            Value::try_from(param.value()).map_err(|error| StoreError(error.to_string()))
-        };
-        Ok(Self::One(sql.replace('?', "$"), params.iter().map(owned).collect::<Result<_, StoreError>>()?))
+    pub(crate) fn new(sql: &str, params: &[Value]) -> Self {
+        Self::One(sql.replace('?', "$"), params.to_vec())
     }
 
     /// One statement for all these rows. `None` if there are none.

@@ -5,6 +5,7 @@
 
 use std::{thread, time::Duration};
 
+use rusqlite::types::Value;
 use tokio::runtime::{Builder, Handle, Runtime};
 
 use super::{
@@ -12,7 +13,7 @@ use super::{
     statement::{READING, Statement, WRITING},
 };
 use crate::{
-    database::{Bulk, Database, Params, Row, Values},
+    database::{Bulk, Database, Row, Values},
     election::lease::Lease,
     error::StoreError,
 };
@@ -168,12 +169,12 @@ impl Database for Postgres {
         self.transaction = None;
     }
 
-    fn execute(&mut self, sql: &str, params: Params<'_>) -> Result<(), StoreError> {
-        self.run_later(Statement::new(sql, params)?)
+    fn execute(&mut self, sql: &str, params: &[Value]) -> Result<(), StoreError> {
+        self.run_later(Statement::new(sql, params))
     }
 
-    fn query(&mut self, sql: &str, params: Params<'_>) -> Result<Vec<Row>, StoreError> {
-        self.run_now(Statement::new(sql, params)?, sql.starts_with("SELECT"))
+    fn query(&mut self, sql: &str, params: &[Value]) -> Result<Vec<Row>, StoreError> {
+        self.run_now(Statement::new(sql, params), sql.starts_with("SELECT"))
     }
 
     fn execute_all(&mut self, bulk: &Bulk, rows: Vec<Values>) -> Result<(), StoreError> {
