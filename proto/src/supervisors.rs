@@ -39,7 +39,7 @@ const AT_A_TIME: usize = 32;
 /// ```
 #[derive(Clone, Debug)]
 pub struct Supervisors {
-    first: Uri,
+    /// Never empty.
     all: Arc<[Uri]>,
 }
 
@@ -68,12 +68,12 @@ impl Supervisors {
             }
         });
         let all = std::iter::once(Ok(first.clone())).chain(others).collect::<Result<_, _>>()?;
-        Ok(Self { first, all })
+        Ok(Self { all })
     }
 
     /// The first address.
     pub fn first(&self) -> &Uri {
-        &self.first
+        &self.all[0]
     }
 
     /// All addresses.
@@ -85,12 +85,12 @@ impl Supervisors {
     /// `http://` get none added.
     #[must_use]
     pub fn and_those_of(&self, tls: &dyn Tls) -> Self {
-        if !is_tls(&self.first) {
+        if !is_tls(self.first()) {
             return self.clone();
         }
         let learned = tls.supervisors().into_iter().filter_map(|text| address(&text).ok());
         let others = learned.filter(|uri| is_tls(uri) && !self.all.contains(uri));
-        Self { first: self.first.clone(), all: self.all.iter().cloned().chain(others).collect() }
+        Self { all: self.all.iter().cloned().chain(others).collect() }
     }
 
     /// An encrypting connector to the best of these [and the others](Self::and_those_of), as they are known at each
@@ -126,7 +126,7 @@ impl Supervisors {
     /// # Errors
     /// Fails for `https://` without `tls`.
     pub fn route(&self, tls: Option<Connector>) -> Result<(Endpoint, Connector), Error> {
-        let first = self.first.to_string();
+        let first = self.first().to_string();
         let endpoint = if tls.is_some() { tls_endpoint(&first)? } else { node_endpoint(&first)? };
         Ok((endpoint, self.connector(tls.unwrap_or_else(|| boxed(tcp_connector())), true)))
     }
@@ -157,7 +157,7 @@ impl Supervisors {
                 .flat_map(stream::iter)
                 .boxed()
         } else {
-            match records(self.first.clone()).await {
+            match records(self.first().clone()).await {
                 several if several.len() > 1 => stream::iter(several).boxed(),
                 _ => return Ok(None),
             }
@@ -188,7 +188,7 @@ impl Supervisors {
 
 impl fmt::Display for Supervisors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.first.fmt(f)?;
+        self.first().fmt(f)?;
         self.all.iter().skip(1).try_for_each(|uri| write!(f, ",{uri}"))
     }
 }

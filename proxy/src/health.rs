@@ -19,36 +19,41 @@ use wardkeep_server::{
     accepting_compressed,
     boxed_service::BoxedService,
     health::{Health, ServingStatus},
+    http2::SMALL_REQUEST_BYTES,
 };
 
-use super::learn::{self, Known};
+use super::learn::{self, Known, Learner};
 
 /// A watch asks again after this time. The channel stops checking a service that nobody asks about for minutes.
 const RENEW_AFTER: Duration = Duration::from_secs(60);
-
-/// A request has only the name of a service.
-const MAX_REQUEST_BYTES: usize = 8 << 10;
 
 type Statuses = BoxStream<'static, Result<HealthCheckResponse, Status>>;
 
 #[derive(Clone)]
 pub(super) struct ProxyHealth {
     /// What [`learn`] has found.
-    pub(super) learned: Health,
-    pub(super) known: watch::Receiver<Known>,
-    pub(super) channel: Replicated,
+    learned: Health,
+    known: watch::Receiver<Known>,
+    channel: Replicated,
     /// Empty: all.
-    pub(super) services: Arc<[String]>,
+    services: Arc<[String]>,
     /// Cancelled at a shutdown, before `learned` is closed.
-    pub(super) stop: CancellationToken,
+    stop: CancellationToken,
 }
 
 impl ProxyHealth {
-    /// The service for `Check` and `Watch`, and the one for `List`.
-    pub(super) fn into_services(self) -> [BoxedService; 2] {
-        let learned = Arc::new(self.learned.clone());
-        let server = accepting_compressed!(HealthServer::new(self));
-        [Arc::new(server.max_decoding_message_size(MAX_REQUEST_BYTES)), learned]
+    /// The service for `Check` and `Watch`.
+    pub(super) fn service(learner: &Learner, stop: CancellationToken) -> BoxedService {
+        let health = Self {
+            learned: learner.health.clone(),
+            known: learner.known.subscribe(),
+            channel: learner.channel.clone(),
+            services: learner.services.as_slice().into(),
+            stop,
+        };
+        Arc::new(
+            accepting_compressed!(HealthServer::new(health)).max_decoding_message_size(SMALL_REQUEST_BYTES),
+        )
     }
 
     /// `None` if the members have nothing to say about it.

@@ -97,7 +97,7 @@ impl Ports {
                         let (sender, current) = watch::channel(self.port(&wards));
                         servers.spawn(Port::serve(
                             current,
-                            self.threads.serve(listener, None).recorded_in(self.records.clone()),
+                            self.threads.serve(listener, None, Some(self.records.clone())),
                             limits,
                             closing.clone(),
                         ));
@@ -107,12 +107,9 @@ impl Ports {
                         let why = format!(
                             "wardkeep cannot listen on port {port}: {error}; let the service use another port"
                         );
-                        problems.extend(
-                            [wards.of_grpc, wards.of_http]
-                                .concat()
-                                .into_iter()
-                                .map(|ward| (ward, why.clone())),
-                        );
+                        for ward in wards.of_grpc.into_iter().chain(wards.of_http) {
+                            problems.insert(ward, why.clone());
+                        }
                     }
                 }
             }

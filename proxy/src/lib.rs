@@ -80,7 +80,6 @@ use wardkeep_tls::Credentials;
 
 pub use self::{entrance::Entrance, threads::Threads, way_out::WayOut};
 use self::{
-    health::ProxyHealth,
     http::{Assignment, Front},
     learn::Learner,
     members::Given,
@@ -88,7 +87,6 @@ use self::{
     port::Port,
     queues::Queues,
     quick_stop::QuickStop,
-    reflection::PlainServers,
     requests::Records,
     route::{Router, Standalone},
 };
@@ -160,38 +158,18 @@ impl Parts {
         let health = Health::default();
         health.set_problem(Some(learn::NO_NODE));
         let known = watch::Sender::new(learn::Known::before(&given.members));
-        let (services, connector) = (file.services.clone(), given.connector(tls));
-        let proxy_health = ProxyHealth {
-            learned: health.clone(),
-            known: known.subscribe(),
-            channel: channel.clone(),
-            services: services.as_slice().into(),
-            stop,
-        };
-        let plain_servers = PlainServers {
-            channel: channel.clone(),
-            connector: connector.clone(),
-            services: services.clone(),
-        };
-        let router = Router::new(
-            channel.clone(),
-            proxy_health,
-            plain_servers,
-            known.subscribe(),
-            services.clone(),
-            standalone,
-            Queues::new(file, &given.members, &channel),
-        );
+        let queues = Queues::new(file, &given.members, &channel);
         let learner = Learner {
             channel,
-            connector,
-            services,
+            connector: given.connect(Replicated::builder(), tls),
+            services: file.services.clone(),
             methods: file.methods(),
             patterns: file.patterns(),
             descriptors: given.descriptors,
             known,
             health,
         };
+        let router = Router::new(&learner, standalone, queues, stop);
         learner.prepare();
         Ok(Self { router, learner })
     }
@@ -343,7 +321,7 @@ pub async fn run(
         strangers: if is_entrance { Strangers::Welcome } else { Strangers::Limited },
         tls: if file.is_http() { None } else { guard },
     };
-    let listener = threads.serve(listener, None).recorded_in(records.clone());
+    let listener = threads.serve(listener, None, Some(records.clone()));
     servers.spawn(Port::serve(watch::channel(port).1, listener, limits, stop.clone()));
     tracing::info!(directory, identity = identity.map(|it| it.to_string()), "proxy up");
 

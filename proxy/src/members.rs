@@ -4,7 +4,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use wardkeep_client::{Member, Replicated, ReplicatedBuilder};
+use wardkeep_client::{Member, ReplicatedBuilder};
 use wardkeep_config::{convert::with, protobuf::sources::ProtoFiles, proxy::ProxyFile};
 use wardkeep_node::Describe as _;
 use wardkeep_proto::endpoint::{address, is_tls};
@@ -32,12 +32,10 @@ impl Given {
     /// `has_certificate`: the proxy has one of the fleet. Members are then taken for nodes, unless their TLS is set.
     pub(super) fn read(file: &ProxyFile, has_certificate: bool) -> Result<Self, String> {
         let ProxyFile { member_tls, member_ca, member_cert, member_key, member_server_name, .. } = file;
-        let certificate = match (member_cert, member_key) {
-            (Some(_), None) | (None, Some(_)) => {
-                return Err("--member-cert and --member-key need each other".to_owned());
-            }
-            _ => member_cert.as_ref().zip(member_key.as_ref()),
-        };
+        if member_cert.is_some() != member_key.is_some() {
+            return Err("--member-cert and --member-key need each other".to_owned());
+        }
+        let certificate = member_cert.as_ref().zip(member_key.as_ref());
         let is_set =
             *member_tls || member_ca.is_some() || certificate.is_some() || member_server_name.is_some();
         if is_set && file.members.is_empty() {
@@ -91,11 +89,6 @@ impl Given {
         fleet: Option<Credentials>,
     ) -> ReplicatedBuilder {
         with(with(channel, fleet, ReplicatedBuilder::tls), self.tls.clone(), ReplicatedBuilder::member_tls)
-    }
-
-    /// The same, for a channel that has no other settings.
-    pub(super) fn connector(&self, fleet: Option<Credentials>) -> ReplicatedBuilder {
-        self.connect(Replicated::builder(), fleet)
     }
 }
 

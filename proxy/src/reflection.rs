@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use http::{HeaderMap, HeaderName, Request, header};
 use tonic::body::Body;
 use tower::ServiceExt as _;
-use wardkeep_client::{Member, Replicated, ReplicatedBuilder};
+use wardkeep_client::{Member, ReplicatedBuilder};
 use wardkeep_server::boxed_service::{Backend, Backends};
 
 /// Most groups of members that are asked. Each question goes to all of them.
@@ -17,44 +17,39 @@ pub(super) fn is_plain(member: &Member) -> bool {
     member.takes_any_service() || member.offers.iter().any(|offer| offer.ward.is_empty())
 }
 
-pub(super) struct PlainServers {
-    pub(super) channel: Replicated,
-    pub(super) connector: ReplicatedBuilder,
-    /// Empty: all.
-    pub(super) services: Vec<String>,
-}
-
-impl PlainServers {
-    /// One backend for each group of members with the same services. Its requests have these headers of the caller.
-    pub(super) fn for_caller(&self, headers: &HeaderMap) -> Backends {
-        let mut groups = BTreeMap::<Vec<String>, Vec<Member>>::new();
-        let members = self.channel.members().borrow().clone();
-        for mut member in members.iter().filter(|member| is_plain(member)).cloned() {
-            let services = std::mem::take(&mut member.offers).into_iter().map(|offer| offer.service);
-            groups.entry(services.collect()).or_default().push(member);
-        }
-        let metadata = headers.iter().filter(|(name, _)| is_metadata(name));
-        let metadata: HeaderMap = metadata.map(|(name, value)| (name.clone(), value.clone())).collect();
-        let backends =
-            groups.into_iter().filter_map(|(named, members)| self.backend(named, members, metadata.clone()));
-        Backends(backends.take(MAX_GROUPS).collect())
+/// One backend for each group of plain members with the same services. Its requests have these `headers` of the caller.
+/// `served` are the services of the proxy. Empty: all.
+pub(super) fn backends(
+    members: &[Member],
+    served: &[String],
+    connector: &ReplicatedBuilder,
+    headers: &HeaderMap,
+) -> Backends {
+    let mut groups = BTreeMap::<Vec<String>, Vec<Member>>::new();
+    for mut member in members.iter().filter(|member| is_plain(member)).cloned() {
+        let services = std::mem::take(&mut member.offers).into_iter().map(|offer| offer.service);
+        groups.entry(services.collect()).or_default().push(member);
     }
+    let metadata = headers.iter().filter(|(name, _)| is_metadata(name));
+    let metadata: HeaderMap = metadata.map(|(name, value)| (name.clone(), value.clone())).collect();
 
-    /// `None` if the proxy serves none of the `named` services.
-    fn backend(&self, mut named: Vec<String>, members: Vec<Member>, metadata: HeaderMap) -> Option<Backend> {
+    let backends = groups.into_iter().filter_map(|(mut named, members)| {
         if named.is_empty() {
-            named.clone_from(&self.services);
+            named = served.to_vec();
         } else {
-            named.retain(|service| self.services.is_empty() || self.services.contains(service));
+            named.retain(|service| served.is_empty() || served.contains(service));
+            // The proxy may serve none of them.
             named.first()?;
         }
-        let channel = self.connector.clone().members(members).build().ok()?;
+        let channel = connector.clone().members(members).build().ok()?;
+        let metadata = metadata.clone();
         let server = channel.map_request(move |mut request: Request<Body>| {
             request.headers_mut().extend(metadata.clone());
             request
         });
         Some(Backend { server: Arc::new(server), services: named })
-    }
+    });
+    Backends(backends.take(MAX_GROUPS).collect())
 }
 
 /// Whether a header is the caller's own, and does not describe its call to the proxy.

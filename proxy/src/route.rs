@@ -5,9 +5,10 @@ use std::{future::ready, sync::Arc, time::Duration};
 use futures_util::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
 use http::{HeaderMap, HeaderValue, Request, Response};
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 use tonic::{Status, body::Body};
 use tonic_health::pb::health_server::SERVICE_NAME as HEALTH;
-use wardkeep_client::{Replicated, Winner};
+use wardkeep_client::{Replicated, ReplicatedBuilder, Winner};
 use wardkeep_node::outgoing::{CopyCalls, way_out::Owner};
 use wardkeep_process::PROXY_VARIABLE;
 use wardkeep_proto::{
@@ -34,10 +35,10 @@ use wardkeep_server::{
 use super::{
     entrance,
     health::ProxyHealth,
-    learn::{self, Known},
+    learn::{self, Known, Learner},
     public_ward::PublicWard,
     queues::Queues,
-    reflection::PlainServers,
+    reflection,
     requests::{Recording, Records},
 };
 
@@ -95,7 +96,8 @@ pub(super) struct Router {
     health: BoxedService,
     /// Serves `Health/List`.
     health_list: BoxedService,
-    plain_servers: PlainServers,
+    /// Makes channels to single members.
+    connector: ReplicatedBuilder,
     known: watch::Receiver<Known>,
     /// Empty: all.
     services: Vec<String>,
@@ -119,25 +121,21 @@ pub(super) struct Standalone {
 }
 
 impl Router {
+    /// Health checks fail once `stop` is cancelled.
     pub(super) fn new(
-        channel: Replicated,
-        health: ProxyHealth,
-        plain_servers: PlainServers,
-        known: watch::Receiver<Known>,
-        services: Vec<String>,
+        learner: &Learner,
         standalone: Standalone,
         queues: Queues,
+        stop: CancellationToken,
     ) -> Arc<Self> {
-        let place = Place::of_proxy(ServedBy::new(NAME, "", 0), channel.recorder().cloned());
-        let [health, health_list] = health.into_services();
         Arc::new(Self {
-            place,
-            channel,
-            health,
-            health_list,
-            plain_servers,
-            known,
-            services,
+            place: Place::of_proxy(ServedBy::new(NAME, "", 0), learner.channel.recorder().cloned()),
+            channel: learner.channel.clone(),
+            health: ProxyHealth::service(learner, stop),
+            health_list: Arc::new(learner.health.clone()),
+            connector: learner.connector.clone(),
+            known: learner.known.subscribe(),
+            services: learner.services.clone(),
             standalone,
             queues,
         })
@@ -229,7 +227,7 @@ impl Router {
 
     /// The error with which an HTTP request has been refused. It is logged and stored.
     pub(super) fn error_of(&self, mut refusal: Response<Body>) -> Error {
-        let error = self.place.check_reply(refusal.headers_mut(), false);
+        let error = self.place.check(refusal.headers_mut());
         error.unwrap_or_else(|| {
             self.record(Error::from_status(&Status::internal("the node's answer has no HTTP reply")))
         })
@@ -257,7 +255,8 @@ impl Router {
             return ready(recording.grpc_reply(reply)).boxed();
         }
         if own.is_some() && service_of(&request) != HEALTH {
-            let backends = self.plain_servers.for_caller(request.headers());
+            let members = self.channel.members().borrow().clone();
+            let backends = reflection::backends(&members, &self.services, &self.connector, request.headers());
             request.extensions_mut().insert(backends);
         }
         if let Some(service) = own {

@@ -33,12 +33,6 @@ pub(super) struct SpreadListener {
     records: Option<Arc<Records>>,
 }
 
-impl SpreadListener {
-    pub(super) fn recorded_in(self, records: Arc<Records>) -> Self {
-        Self { records: Some(records), ..self }
-    }
-}
-
 impl Threads {
     /// Starts as many threads as the current runtime has workers.
     pub fn start() -> io::Result<Self> {
@@ -57,7 +51,12 @@ impl Threads {
         Ok(Self { runtimes, _stop })
     }
 
-    pub(super) fn serve(&self, listener: TcpListener, first: Option<TcpStream>) -> SpreadListener {
+    pub(super) fn serve(
+        &self,
+        listener: TcpListener,
+        first: Option<TcpStream>,
+        records: Option<Arc<Records>>,
+    ) -> SpreadListener {
         // Its connections inherit this. Otherwise a WebSocket whose caller has vanished would stay for ever.
         if let Err(error) = setsockopt(&listener, sockopt::KeepAlive, &true) {
             tracing::debug!(%error, "SO_KEEPALIVE cannot be set");
@@ -67,7 +66,7 @@ impl Threads {
             first,
             runtimes: self.runtimes.clone(),
             chosen: Handle::current(),
-            records: None,
+            records,
         }
     }
 }

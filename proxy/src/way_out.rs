@@ -55,18 +55,7 @@ struct Started {
 }
 
 impl WayOut {
-    /// `address` is where the node listens.
-    pub fn new(
-        name: String,
-        address: SocketAddr,
-        directory: Option<String>,
-        tls: Option<Credentials>,
-        observes: bool,
-    ) -> Arc<Self> {
-        Self::keeping_directory(name, address, directory, None, tls, observes)
-    }
-
-    /// The same for one that also finds other nodes after a start without the supervisor.
+    /// `address` is where the node listens. With a `directory_file`, it also finds other nodes after a start without the supervisor.
     pub fn keeping_directory(
         name: String,
         address: SocketAddr,
@@ -129,7 +118,7 @@ impl WayOut {
         owner: Owner,
     ) -> Result<(), BoxError> {
         let started = self.started.get_or_try_init(async || self.start()).await?;
-        let listener = started.threads.serve(listener, Some(first));
+        let listener = started.threads.serve(listener, Some(first), None);
         let (router, front) = (started.router.clone(), started.front.clone());
         let service = tower::service_fn(move |request| {
             let reply = if is_grpc(&request) {

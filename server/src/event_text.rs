@@ -8,12 +8,8 @@ use wardkeep_steward::{Asked, ExitKind, Note, PERIOD, Verdict, What};
 
 use crate::wire;
 
-/// Converts a note into an event. The caller fills in sequence and epoch.
-pub fn event(note: &Note) -> v1::Event {
-    event_with_retry(note, None)
-}
-
-/// The same. If the note is about a quarantine, `retry_after` is the time until the next try.
+/// Converts a note into an event. The caller fills in sequence and epoch. If the note is about a quarantine,
+/// `retry_after` is the time until the next try.
 pub fn event_with_retry(note: &Note, retry_after: Option<Duration>) -> v1::Event {
     let (kind, text) = tell(note, retry_after);
     let verdict = match note.what {

@@ -5,7 +5,6 @@ use std::{
     collections::BTreeMap,
     convert::Infallible,
     future::ready,
-    sync::Arc,
     task::{Context, Poll},
 };
 
@@ -32,7 +31,7 @@ const MAX_LISTED: usize = 100;
 
 /// The health of a process and its services, and the gRPC service that tells it. Clones share the state.
 #[derive(Clone, Debug)]
-pub struct Health(Arc<watch::Sender<State>>);
+pub struct Health(watch::Sender<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -53,7 +52,7 @@ impl Default for Health {
     /// The process is serving.
     fn default() -> Self {
         let statuses = [(String::new(), ServingStatus::Serving)].into();
-        Self(Arc::new(watch::Sender::new(State { statuses, ..State::default() })))
+        Self(watch::Sender::new(State { statuses, ..State::default() }))
     }
 }
 

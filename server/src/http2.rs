@@ -215,7 +215,7 @@ where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone + Send + 'static,
     S::Future: Send + 'static,
 {
-    serve_to(Strangers::Limited, listener, service, limits, ending, tls).await
+    serve_protocols(Protocols::Grpc, Strangers::Limited, listener, service, limits, ending, tls).await
 }
 
 /// How a server with TLS treats callers without a certificate.
@@ -227,24 +227,7 @@ pub enum Strangers {
     Welcome,
 }
 
-/// Like [`serve`], for a server that may be meant for strangers.
-pub async fn serve_to<L, S>(
-    strangers: Strangers,
-    listener: L,
-    service: S,
-    limits: Limits,
-    ending: impl Into<Ending>,
-    tls: Option<Arc<dyn Tls>>,
-) -> L
-where
-    L: Listener,
-    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone + Send + 'static,
-    S::Future: Send + 'static,
-{
-    serve_protocols(Protocols::Grpc, strangers, listener, service, limits, ending, tls).await
-}
-
-/// Like [`serve_to`], for a server that may also take plain HTTP.
+/// Like [`serve`], for a server that may also take plain HTTP, or may be meant for strangers.
 #[doc(hidden)]
 pub async fn serve_protocols<L, S>(
     protocols: Protocols,

@@ -59,7 +59,6 @@ impl ResetBudget {
         let earned_by_answers = (answered - account.answered).saturating_mul(RESETS_PER_ANSWER);
         let elapsed = now.saturating_duration_since(account.filled_at);
         let share = elapsed.as_secs_f64() / RECOVERY.as_secs_f64();
-        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, clippy::cast_precision_loss)]
         let earned_by_time = (self.limit as f64 * share) as u64;
         // Less than a whole request is kept for the next time.
         if earned_by_time > 0 {

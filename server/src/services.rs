@@ -47,17 +47,8 @@ impl Services {
         self
     }
 
-    /// Adds server reflection, in both versions that clients use. It lists all services in the descriptors. Without the
-    /// feature `reflection`, this adds nothing.
-    ///
-    /// # Errors
-    /// Fails if a descriptor set cannot be read.
-    pub fn reflecting(self, descriptors: &[&[u8]]) -> Result<Self, Error> {
-        self.reflecting_for(descriptors, |_| true, Arc::new(Vec::new))
-    }
-
-    /// Like [`reflecting`](Self::reflecting), but lists only the services that are served, and asks `others` about what
-    /// is not in the descriptors.
+    /// Adds server reflection, in both versions that clients use. It lists the services in the descriptors that are
+    /// served, and asks `others` about what is not in the descriptors. Without the feature `reflection`, this adds nothing.
     ///
     /// # Errors
     /// Fails if a descriptor set cannot be read.

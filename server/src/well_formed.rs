@@ -157,18 +157,13 @@ impl Place {
     ///
     /// A status that carries no valid error of ours is replaced by an error made from it. If the error occurred
     /// here, its place is filled in, and it is logged in full and stored. An error that already has a place came
-    /// from another node. It is passed on unchanged and logged in one line.
-    pub fn check(&self, headers: &mut HeaderMap) {
-        self.check_reply(headers, false);
+    /// from another node. It is passed on unchanged and logged in one line. Returns the error if there is one.
+    pub fn check(&self, headers: &mut HeaderMap) -> Option<Error> {
+        self.check_reply_with(headers, false, |error| error)
     }
 
-    /// Like [`check`](Self::check), and returns the error if there is one. If the reply is that of a program, its
-    /// exceptions are grouped by cause.
-    pub fn check_reply(&self, headers: &mut HeaderMap, of_program: bool) -> Option<Error> {
-        self.check_reply_with(headers, of_program, |error| error)
-    }
-
-    /// Like [`check_reply`](Self::check_reply). `complete` can add to the error before it is stored.
+    /// Like [`check`](Self::check). If the reply is that of a program, its exceptions are grouped by cause. `complete` can
+    /// add to the error before it is stored.
     #[doc(hidden)]
     pub fn check_reply_with(
         &self,
@@ -285,7 +280,7 @@ impl Call {
     }
 
     fn adopt(&self, headers: &mut HeaderMap) {
-        self.within(|| self.place.check(headers));
+        self.within(|| drop(self.place.check(headers)));
     }
 
     fn overdue(&self) -> Error {

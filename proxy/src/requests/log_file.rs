@@ -42,9 +42,8 @@ struct Queue {
 
 pub(super) struct LogFile {
     queue: Arc<Mutex<Queue>>,
-    stop: CancellationToken,
+    stop: DropGuard,
     stopped: CancellationToken,
-    _stops: DropGuard,
 }
 
 /// Finds the usual mistakes, and creates nothing.
@@ -64,14 +63,9 @@ impl LogFile {
         let writer =
             Writer { file: open(path).map_err(cannot)?, path: path.to_owned(), queue: Arc::default() };
         let stop = CancellationToken::new();
-        let log = Self {
-            queue: writer.queue.clone(),
-            stop: stop.clone(),
-            stopped: CancellationToken::new(),
-            _stops: stop.clone().drop_guard(),
-        };
-
-        let stopped = log.stopped.clone();
+        let stopped = CancellationToken::new();
+        let log =
+            Self { queue: writer.queue.clone(), stop: stop.clone().drop_guard(), stopped: stopped.clone() };
         let run = move || {
             writer.run(&stop);
             stopped.cancel();
@@ -94,7 +88,7 @@ impl LogFile {
     }
 
     pub(super) async fn close(&self) {
-        self.stop.cancel();
+        self.stop.token().cancel();
         _ = timeout(CLOSE_TIMEOUT, self.stopped.cancelled()).await;
     }
 }
@@ -197,7 +191,7 @@ mod tests {
         let log = LogFile::open(&path).unwrap();
         fs::rename(&path, folder.path().join("access.log.1")).unwrap();
         log.add(b"after\n");
-        log.stop.cancel();
+        log.stop.token().cancel();
         log.stopped.cancelled().await;
         assert_eq!(fs::read_to_string(path).unwrap(), "after\n");
     }
@@ -206,7 +200,7 @@ mod tests {
     async fn the_lines_that_a_full_disk_does_not_take_are_counted() {
         let log = LogFile::open(Path::new("/dev/full")).unwrap();
         (0..3).for_each(|_| log.add(b"line\n"));
-        log.stop.cancel();
+        log.stop.token().cancel();
         log.stopped.cancelled().await;
         assert_eq!(log.dropped(), 3);
     }
