@@ -3,7 +3,7 @@
 //! A new container gets no calls before its check has passed. But the engine runs that only after one `interval`, which is 30 s
 //! by default. So `up -d` would keep a service with one replica down for much longer than it is without wardkeep.
 
-use std::{collections::BTreeSet, convert::Infallible, net::SocketAddr, ops::RangeInclusive, time::Duration};
+use std::{collections::BTreeSet, net::SocketAddr, ops::RangeInclusive, time::Duration};
 
 use bollard::{
     errors::Error,
@@ -59,7 +59,7 @@ fn check_of(config: &ContainerConfig) -> Option<(Vec<String>, Duration)> {
 }
 
 impl Compose {
-    pub(super) async fn run_first_checks(&self) -> Infallible {
+    pub(super) async fn run_first_checks(&self) -> ! {
         let mut awaited = self.project.lock().awaited.subscribe();
         let mut begun = BTreeSet::new();
         let mut checks = FuturesUnordered::new();

@@ -6,7 +6,6 @@
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
-    convert::Infallible,
     sync::Arc,
     time::Duration,
 };
@@ -92,7 +91,7 @@ impl Compose {
     }
 
     /// Tags the images of the services that can be deployed, and removes our tags from those that are long out of use.
-    pub(super) async fn keep_images(&self) -> Infallible {
+    pub(super) async fn keep_images(&self) -> ! {
         let mut running = self.project.lock().running_images.subscribe();
         let mut used_at = BTreeMap::new();
         let mut has_warned = false;

@@ -28,7 +28,6 @@ mod settings;
 
 use std::{
     collections::{BTreeMap, HashMap},
-    convert::Infallible,
     net::IpAddr,
     pin::pin,
     sync::Arc,
@@ -188,7 +187,7 @@ impl Compose {
     }
 
     /// Keeps the project up to date.
-    pub async fn follow(&self) -> Infallible {
+    pub async fn follow(&self) -> ! {
         let candidates = std::mem::take(&mut self.project.lock().left_candidates);
         tokio::join!(
             self.follow_events(),
@@ -200,7 +199,7 @@ impl Compose {
         .0
     }
 
-    async fn follow_events(&self) -> Infallible {
+    async fn follow_events(&self) -> ! {
         let mut failing_since = None;
         loop {
             let Err(error) = self.follow_stream(&mut failing_since).await else { continue };
@@ -275,7 +274,7 @@ impl Compose {
     }
 
     /// Inspects what events have named.
-    async fn refresh(&self) -> Infallible {
+    async fn refresh(&self) -> ! {
         loop {
             let (id, images) = {
                 let mut project = self.project.lock();

@@ -207,8 +207,7 @@ impl Project {
         let images = deployable.map(|(name, it)| (name.to_owned(), it.image().to_owned())).collect();
         self.running_images.send_if_modified(|known| std::mem::replace(known, images) != *known);
         for (name, sender) in &self.senders {
-            let now =
-                self.services.get(name).map(|it| self.describe(name, &it.description.0)).unwrap_or_default();
+            let now = self.services.get(name).map_or_default(|it| self.describe(name, &it.description.0));
             sender.send_if_modified(|known| {
                 **known != now && {
                     *known = Arc::new(now);
@@ -222,7 +221,7 @@ impl Project {
             let (mut description, before) = (published.description.0.clone(), self.descriptions.borrow());
             description.keys.after = match self.newest(name) {
                 Some(newest) => dependencies(newest),
-                None => before.get(name).map(|it| it.keys.after.clone()).unwrap_or_default(),
+                None => before.get(name).map_or_default(|it| it.keys.after.clone()),
             };
             description.keys.after.retain(|other| self.services.contains_key(other));
             (name.clone(), description)

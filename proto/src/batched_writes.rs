@@ -64,7 +64,7 @@ impl<I> BatchedWrites<I> {
     pub fn new(io: I) -> Self {
         Self {
             io,
-            batching: Batching { waiting: None, in_vain: 0, pause: 0 },
+            batching: Batching::default(),
             received: Arc::default(),
             gathered: BytesMut::new(),
             skips_flush: false,
@@ -90,7 +90,7 @@ impl<I> BatchedWrites<I> {
 }
 
 /// Decides which writes wait. Does no I/O.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Batching {
     /// The size of the write that waits.
     waiting: Option<usize>,

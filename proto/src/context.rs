@@ -194,7 +194,7 @@ impl RequestContext {
     /// The hops the request has passed, outermost first. While a ward serves the request, the last hop is
     /// that ward. Empty if the header cannot be decoded.
     pub fn hops(&self) -> Vec<v1::Hop> {
-        let mut hops = self.received().map(read_hops).unwrap_or_default();
+        let mut hops = self.received().map_or_default(read_hops);
         if let Some(first) = hops.first_mut()
             && first.entered_at.is_none()
         {

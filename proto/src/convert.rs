@@ -38,15 +38,13 @@ pub fn date(at: Option<prost_types::Timestamp>) -> Option<DateTime<Utc>> {
 
 /// The longest beginning of the text that has at most `most` bytes and ends with a whole character.
 pub fn prefix(text: &str, most: usize) -> &str {
-    let end = (0..=most.min(text.len())).rev().find(|i| text.is_char_boundary(*i));
-    &text[..end.unwrap_or(0)]
+    &text[..text.floor_char_boundary(most)]
 }
 
 /// Cuts a text to at most this many bytes, between characters. Returns whether it was longer.
 pub fn cut(text: &mut String, most: usize) -> bool {
-    let end = prefix(text, most).len();
-    let is_longer = end < text.len();
-    text.truncate(end);
+    let is_longer = text.len() > most;
+    text.truncate(text.floor_char_boundary(most));
     is_longer
 }
 

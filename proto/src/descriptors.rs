@@ -59,7 +59,7 @@ impl Methods {
         for (file, service) in set.file.iter().flat_map(|file| file.service.iter().map(move |s| (file, s))) {
             let dot = if file.package().is_empty() { "" } else { "." };
             for method in &service.method {
-                let level = method.options.as_ref().map(|o| o.idempotency_level()).unwrap_or_default();
+                let level = method.options.as_ref().map_or_default(|o| o.idempotency_level());
                 let path = format!("/{}{dot}{}/{}", file.package(), service.name(), method.name());
                 let method = Method {
                     client_streaming: method.client_streaming(),

@@ -1,7 +1,7 @@
 //! What servers and clients need of TLS. The crate `wardkeep-tls` implements it, so programs without TLS do not compile
 //! any cryptography.
 
-use std::{convert::Infallible, fmt, io, net::IpAddr, sync::Arc};
+use std::{fmt, io, net::IpAddr, sync::Arc};
 
 use futures_util::future::BoxFuture;
 use http::Uri;
@@ -36,7 +36,7 @@ pub trait Tls: fmt::Debug + Send + Sync + 'static {
     fn connect(&self, io: Box<dyn Io>, server: Server) -> BoxFuture<'static, io::Result<Box<dyn Io>>>;
 
     /// Gets new certificates from the supervisor for as long as it is polled. Without a channel, it opens one.
-    fn keep_renewed(&self, supervisor: Option<Channel>) -> BoxFuture<'static, Infallible>;
+    fn keep_renewed(&self, supervisor: Option<Channel>) -> BoxFuture<'static, !>;
 
     /// The addresses of the supervisors that this machine has been told of.
     fn supervisors(&self) -> Vec<String> {

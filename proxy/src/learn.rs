@@ -204,7 +204,7 @@ impl Learner {
                 Some(node) if !node.has_changed(&member) => Node { member, ..node },
                 node => Node {
                     member,
-                    descriptors: node.map(|it| it.descriptors).unwrap_or_default(),
+                    descriptors: node.map_or_default(|it| it.descriptors),
                     due: Some(Instant::now()),
                     times_asked: 0,
                 },

@@ -1,6 +1,6 @@
 //! A port of the proxy. It takes gRPC, HTTP or both.
 
-use std::{convert::Infallible, future::ready, sync::Arc};
+use std::{future::ready, sync::Arc};
 
 use futures_util::{FutureExt as _, future::BoxFuture};
 use http::{Request, Response};
@@ -46,8 +46,7 @@ impl Port {
         let tls = current.borrow().tls.clone();
         let strangers = current.borrow().strangers;
 
-        let service =
-            tower::service_fn(move |request| current.borrow().call(request).map(Ok::<_, Infallible>));
+        let service = tower::service_fn(move |request| current.borrow().call(request).map(Ok::<_, !>));
         http2::serve_protocols(protocols, strangers, listener, service, limits, stop, tls).await;
     }
 

@@ -192,7 +192,7 @@ impl Router {
     }
 
     pub(super) fn record_http(&self, request: &mut Request<Body>) -> Recording {
-        self.standalone.records.as_ref().map(|it| it.begin_http(request)).unwrap_or_default()
+        self.standalone.records.as_ref().map_or_default(|it| it.begin_http(request))
     }
 
     /// Sends the call that carries an HTTP request. `calls` are those of the program that makes it.

@@ -1,6 +1,6 @@
 //! A proxy without sockets and threads, for simulations.
 
-use std::{convert::Infallible, sync::Arc};
+use std::sync::Arc;
 
 use futures_util::{FutureExt as _, future::LocalBoxFuture};
 use tokio_util::sync::CancellationToken;
@@ -50,7 +50,7 @@ pub fn simulated_proxy(
         strangers: Strangers::Welcome,
         tls: None,
     });
-    let service = tower::service_fn(move |request| port.call(request).map(Ok::<_, Infallible>));
+    let service = tower::service_fn(move |request| port.call(request).map(Ok::<_, !>));
     let running = async move {
         tokio::join!(learner.run(), report(&learner.channel, calls.as_deref(), &records));
     };

@@ -1,7 +1,6 @@
 //! Keeps the directory on disk, so that a proxy finds the nodes after a start without the supervisor.
 
 use std::{
-    convert::Infallible,
     fs::{self, DirBuilder},
     future::pending,
     io::{self, ErrorKind},
@@ -21,7 +20,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// Empty if there is none. `own` is the node in this process, which may have another port by now.
 pub(super) fn read(path: Option<&Path>, own: Option<&Member>) -> DirectoryView {
-    let mut view = path.map(read_file).unwrap_or_default();
+    let mut view = path.map_or_default(read_file);
     if let Some(own) = own
         && let Some(node) = view.members.iter_mut().flat_map(|it| &mut it.node).find(|it| it.name == own.name)
     {
@@ -43,7 +42,7 @@ fn read_file(path: &Path) -> DirectoryView {
 }
 
 /// Writes each change, until it is dropped.
-pub(super) async fn keep(path: Option<PathBuf>, channel: &Replicated) -> Infallible {
+pub(super) async fn keep(path: Option<PathBuf>, channel: &Replicated) -> ! {
     let Some(path) = path else { pending::<!>().await };
     let mut views = channel.directory_to_store();
     let mut stored = DirectoryView::default();

@@ -1,6 +1,6 @@
 //! The proxy behind the `WARDKEEP_PROXY` of a node's programs. All of them share it. It starts when the first one connects.
 
-use std::{convert::Infallible, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use futures_util::{
     FutureExt as _,
@@ -126,7 +126,7 @@ impl WayOut {
             } else {
                 front.call(request, Some(owner.clone()), Some(owner.calls.clone()))
             };
-            reply.map(Ok::<_, Infallible>)
+            reply.map(Ok::<_, !>)
         });
         let (limits, never) = (Limits::default(), CancellationToken::new());
         http2::serve_protocols(

@@ -1,6 +1,6 @@
 //! gRPC-Web, for browsers. They are untrusted callers: they cannot set our headers, and do not see the details of errors.
 
-use std::{convert::Infallible, future::ready, sync::Arc, time::Duration};
+use std::{future::ready, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, TryStreamExt as _, stream};
@@ -67,7 +67,7 @@ pub(super) fn service(router: Arc<Router>, origins: &[String], allows_credential
                 let node = served_by.unwrap_or(NAME).into();
                 let mut reply = hide_details_but_metadata(reply, node);
                 *reply.version_mut() = Version::HTTP_11;
-                Ok::<_, Infallible>(reply)
+                Ok::<_, !>(reply)
             })
             .boxed()
     };

@@ -8,7 +8,6 @@
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, HashMap},
-    convert::Infallible,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
@@ -156,7 +155,7 @@ impl Connections {
 
     /// Returns memory to the system each time after many connections have closed. Works for as long as it is
     /// polled.
-    pub(crate) async fn trim_memory(&self) -> Infallible {
+    pub(crate) async fn trim_memory(&self) -> ! {
         loop {
             self.trim.is_due.notified().await;
             sleep(TRIM_DELAY).await;

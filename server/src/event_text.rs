@@ -22,7 +22,7 @@ pub fn event_with_retry(note: &Note, retry_after: Option<Duration>) -> v1::Event
         at: Some(timestamp(Utc::now())),
         kind: kind.into(),
         node: note.node.as_deref().or(note.ward.as_ref().map(|w| &*w.node)).unwrap_or_default().to_owned(),
-        ward: note.ward.as_ref().map(|w| w.ward.to_string()).unwrap_or_default(),
+        ward: note.ward.as_ref().map_or_default(|w| w.ward.to_string()),
         incarnation: note.incarnation,
         verdict: verdict.into(),
         text,
@@ -73,7 +73,7 @@ fn tell(note: &Note, retry_after: Option<Duration>) -> (v1::EventKind, String) {
         "" => String::new(),
         reason => format!(": {reason}"),
     };
-    let next_try = retry_after.map(|pause| format!("; next try in {}", human(pause))).unwrap_or_default();
+    let next_try = retry_after.map_or_default(|pause| format!("; next try in {}", human(pause)));
     match &note.what {
         What::NodeAttended { again: false } => (K::NodeAttended, "connected".to_owned()),
         What::NodeAttended { again: true } => {
@@ -143,7 +143,7 @@ fn tell(note: &Note, retry_after: Option<Duration>) -> (v1::EventKind, String) {
             let after = after(*delay);
             let parent = note.reach.as_ref().and_then(|reach| reach.counts_for.as_deref());
             let count = format!("restart {recent} of {intensity} allowed");
-            let parent = parent.map(|name| format!(" in group {name}")).unwrap_or_default();
+            let parent = parent.map_or_default(|name| format!(" in group {name}"));
             (K::GroupRestart, format!("group {group} is restarted{after}: {count}{parent}{why}"))
         }
         What::GroupShutDown { group } => {

@@ -2,7 +2,6 @@
 //! peer can make the server hold is limited.
 
 use std::{
-    convert::Infallible,
     io,
     net::{SocketAddr, TcpListener as StdListener},
     sync::Arc,
@@ -212,7 +211,7 @@ pub async fn serve<L, S>(
 ) -> L
 where
     L: Listener,
-    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone + Send + 'static,
+    S: Service<Request<Body>, Response = Response<Body>, Error = !> + Clone + Send + 'static,
     S::Future: Send + 'static,
 {
     serve_protocols(Protocols::Grpc, Strangers::Limited, listener, service, limits, ending, tls).await
@@ -240,7 +239,7 @@ pub async fn serve_protocols<L, S>(
 ) -> L
 where
     L: Listener,
-    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone + Send + 'static,
+    S: Service<Request<Body>, Response = Response<Body>, Error = !> + Clone + Send + 'static,
     S::Future: Send + 'static,
 {
     if protocols == Protocols::GrpcAndHttp {

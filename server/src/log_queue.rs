@@ -27,13 +27,6 @@ static QUEUE: Queue = Queue::new(MAX_BYTES);
 /// Whether the thread that writes was started.
 static HAS_THREAD: OnceLock<bool> = OnceLock::new();
 
-#[allow(unsafe_code, reason = "the declaration is that of atexit(3), which any thread may call at any time")]
-mod libc {
-    unsafe extern "C" {
-        pub(super) safe fn atexit(callback: extern "C" fn()) -> std::ffi::c_int;
-    }
-}
-
 /// Starts the thread that writes. Further calls change nothing. Until then, or if there can be no further thread,
 /// lines are written directly.
 pub fn start() {
@@ -42,7 +35,11 @@ pub fn start() {
     }
     HAS_THREAD.get_or_init(|| {
         // `process::exit` runs no destructors, and the lines before it often say why.
-        libc::atexit(at_exit);
+        // SAFETY: any thread may call atexit(3) at any time.
+        #[allow(unsafe_code)]
+        unsafe {
+            libc::atexit(at_exit);
+        }
         let tell = |dropped: u64| {
             tracing::warn!(dropped, "{dropped} log lines were dropped, because stderr did not take them");
         };

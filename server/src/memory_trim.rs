@@ -1,21 +1,13 @@
 //! Returns free memory to the system. glibc keeps the memory of closed connections, and allocates more for
 //! the next ones.
 
-/// Returns free memory to the system, as far as the allocator can. This may take a while.
-#[cfg(all(target_os = "linux", target_env = "gnu"))]
+/// Returns free memory to the system, as far as the allocator can. This may take a while. Only glibc needs it: other
+/// allocators do this on their own.
+#[allow(unsafe_code)]
 pub fn trim() {
-    #[allow(
-        unsafe_code,
-        reason = "the declaration is that of malloc_trim(3), which any thread may call at any time"
-    )]
-    mod glibc {
-        unsafe extern "C" {
-            pub(crate) safe fn malloc_trim(pad: usize) -> std::ffi::c_int;
-        }
+    // SAFETY: any thread may call malloc_trim(3) at any time.
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    unsafe {
+        libc::malloc_trim(0);
     }
-    glibc::malloc_trim(0);
 }
-
-/// Other allocators do this on their own.
-#[cfg(not(all(target_os = "linux", target_env = "gnu")))]
-pub fn trim() {}

@@ -2,8 +2,6 @@
 //!
 //! Programs quote their settings when they fail. The list is that of the whole process, because one program may quote another's.
 
-use std::sync::LazyLock;
-
 use percent_encoding::percent_decode_str;
 use wardkeep_proto::{sync::Mutex, v1};
 
@@ -22,7 +20,7 @@ const MAX_VALUES: usize = 4_096;
 #[derive(Default)]
 struct Secrets(Vec<(String, String)>);
 
-static KNOWN: LazyLock<Mutex<Secrets>> = LazyLock::new(Mutex::default);
+static KNOWN: Mutex<Secrets> = Mutex::new(Secrets(Vec::new()));
 
 impl Secrets {
     fn add(&mut self, name: &str, value: &str) {

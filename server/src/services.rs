@@ -1,7 +1,7 @@
 //! Serves the services of the process itself, which belong to no ward: health, reflection, the API of a
 //! supervisor.
 
-use std::{collections::HashMap, convert::Infallible, sync::Arc};
+use std::{collections::HashMap, sync::Arc};
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future::ready};
@@ -85,7 +85,7 @@ impl Services {
     pub fn into_service(
         self,
         name: &str,
-    ) -> impl Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future: Send + 'static>
+    ) -> impl Service<Request<Body>, Response = Response<Body>, Error = !, Future: Send + 'static>
     + Clone
     + Send
     + 'static {

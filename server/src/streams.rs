@@ -1,7 +1,6 @@
 //! Serves the requests of one HTTP/2 connection. Each has a task of its own.
 
 use std::{
-    convert::Infallible,
     future::poll_fn,
     ops::ControlFlow,
     pin::{Pin, pin},
@@ -62,7 +61,7 @@ const MAX_WINDOW: u32 = (1 << 31) - 1;
 const SMALL_FRAME_BYTES: usize = 256 << 20;
 
 /// A service of any type. Otherwise each type would have its own copy of h2 and hyper in the program.
-pub(crate) type Handler = BoxCloneService<Request<Body>, Response<Body>, Infallible>;
+pub(crate) type Handler = BoxCloneService<Request<Body>, Response<Body>, !>;
 
 /// An extension of a response. The client finishes its calls, and sends new ones over another connection.
 #[derive(Clone, Copy, Debug)]

@@ -4,7 +4,7 @@
 //! On a loopback address it only answers requests to names of this machine. Otherwise a web page could reach
 //! it through a host name of its own that points to this address (DNS rebinding).
 
-use std::{convert::Infallible, net::IpAddr, pin::pin, sync::Arc, time::Duration};
+use std::{net::IpAddr, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use http::{HeaderValue, Request, Response, StatusCode, header, uri::Authority};
@@ -114,7 +114,7 @@ async fn connection(
         request.extensions_mut().remove::<Peer>();
         request.extensions_mut().insert(origin);
         let handler = handler.clone();
-        async move { Ok::<_, Infallible>(answer(request, &handler).await) }
+        async move { Ok::<_, !>(answer(request, &handler).await) }
     });
     let audience = http1::Audience::Operators {
         head_timeout: limits.handshake_timeout,
@@ -204,7 +204,7 @@ mod tests {
         browser.write_all(b"GET / HTTP/1.0\r\n\r\n").await.unwrap();
         let service = tower::service_fn(|request: Request<Body>| {
             let text = format!("has a user: {}", request.extensions().get::<Peer>().is_some());
-            std::future::ready(Ok::<_, Infallible>(plain(StatusCode::OK, text)))
+            std::future::ready(Ok::<_, !>(plain(StatusCode::OK, text)))
         });
         let access = Access { tls: None, public_metrics: false, error_buffer: ErrorBuffer::log_only() };
         let serving = serve(

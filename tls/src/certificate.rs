@@ -44,8 +44,7 @@ impl Details {
     pub fn of(der: &[u8]) -> Option<Self> {
         let certificate = Certificate::from_der(der).ok()?;
         let certificate = certificate.tbs_certificate();
-        let names =
-            certificate.get_extension::<SubjectAltName>().ok()?.map(|(_, names)| names.0).unwrap_or_default();
+        let names = certificate.get_extension::<SubjectAltName>().ok()?.map_or_default(|(_, names)| names.0);
         let mut uris = names.iter().filter_map(|name| match name {
             GeneralName::UniformResourceIdentifier(uri) => Some(uri.as_str()),
             _ => None,

@@ -1,7 +1,6 @@
 //! The certificate of this process: follows its files, renews it, and does handshakes with it.
 
 use std::{
-    convert::Infallible,
     fmt,
     future::pending,
     io,
@@ -264,7 +263,7 @@ impl Credentials {
         Some(wardkeep_proto::tls::lazy_channel(&endpoint, joined.learning_connector(Arc::new(self.clone()))))
     }
 
-    async fn renew_over(&self, supervisor: &Channel) -> Infallible {
+    async fn renew_over(&self, supervisor: &Channel) -> ! {
         let pauses = || reconnect_backoff(Duration::from_millis(200), Duration::from_secs(10));
         let (mut backoff, mut failures) = (pauses(), 0_u64);
         loop {
@@ -286,7 +285,7 @@ impl Credentials {
     fn report(&self, wait: bool) -> RenewRequest {
         let loaded = self.current();
         RenewRequest {
-            certificate: loaded.own.cert.first().map(|own| own.to_vec()).unwrap_or_default(),
+            certificate: loaded.own.cert.first().map_or_default(|own| own.to_vec()),
             trust_hash: trust_hash(&loaded.files.authorities, &loaded.files.revoked),
             problem: self.problem().unwrap_or_default(),
             wait,
@@ -409,7 +408,7 @@ impl Tls for Credentials {
         })
     }
 
-    fn keep_renewed(&self, supervisor: Option<Channel>) -> BoxFuture<'static, Infallible> {
+    fn keep_renewed(&self, supervisor: Option<Channel>) -> BoxFuture<'static, !> {
         let this = self.clone();
         Box::pin(async move {
             if let Some(supervisor) = supervisor {

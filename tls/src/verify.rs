@@ -81,7 +81,7 @@ impl Trust {
         self.clients.verify_client_cert(own, others, now).map_err(|error| {
             // The name is not proven, but it tells operators which machine to look at.
             let claimed = Details::of(own).and_then(|details| details.identity.ok());
-            explain(&error) + &claimed.map(|name| format!(" (it says it is {name})")).unwrap_or_default()
+            explain(&error) + &claimed.map_or_default(|name| format!(" (it says it is {name})"))
         })?;
         self.identify(own)
     }

@@ -67,7 +67,7 @@ pub fn add_id(headers: &mut HeaderMap, error: &Error) -> bool {
 /// Finds what no correct gRPC peer sends.
 fn check(headers: &HeaderMap) -> Option<&'static str> {
     let mut codes = headers.get_all(GRPC_STATUS).iter();
-    let code = codes.next().map(HeaderValue::as_bytes).unwrap_or_default();
+    let code = codes.next().map_or_default(HeaderValue::as_bytes);
     if codes.next().is_some() {
         return Some("more than one grpc-status");
     }

@@ -128,7 +128,7 @@ impl Error {
             occurred_at: Some(timestamp(Utc::now())),
             machine: machine_name().to_owned(),
             code: code as i32,
-            request_id: current.as_ref().map(|c| c.request_id.to_string()).unwrap_or_default(),
+            request_id: current.as_ref().map_or_default(|c| c.request_id.to_string()),
             trace_id: crate::trace::current_trace_id()
                 .or_else(|| current.as_ref().and_then(|c| c.trace_id().map(str::to_owned)))
                 .unwrap_or_default(),
@@ -418,9 +418,9 @@ pub(crate) fn default_user_message(code: Code) -> &'static str {
 
 /// The hops of the request being served, with `site` in the last one.
 fn hops_to(current: Option<&RequestContext>, site: v1::Site) -> Vec<v1::Hop> {
-    let mut hops = current.map(RequestContext::hops).unwrap_or_default();
+    let mut hops = current.map_or_default(RequestContext::hops);
     if hops.is_empty() {
-        let method = current.map(|context| context.method.to_string()).unwrap_or_default();
+        let method = current.map_or_default(|context| context.method.to_string());
         hops.push(v1::Hop { machine: machine_name().to_owned(), method, ..Default::default() });
     }
     if let Some(last) = hops.last_mut() {

@@ -78,7 +78,7 @@ impl Frames {
 /// Identifies the build that this process runs. This is the GNU build ID of the main module. If it was linked
 /// without one, it is `t1-` and the first 40 hex digits of SHA-256 over its code. Empty if neither is known.
 pub fn build_id() -> &'static str {
-    module().map(|module| module.build_id.as_str()).unwrap_or_default()
+    module().map_or_default(|module| module.build_id.as_str())
 }
 
 /// Whether an error arose in a process of this build. Then this process can name the functions on its stack.

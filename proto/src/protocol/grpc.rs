@@ -8,7 +8,7 @@ use crate::headers::find_header;
 #[inline]
 pub fn service_of(path: &str) -> &str {
     let path = path.strip_prefix('/').unwrap_or_default();
-    path.rsplit_once('/').map(|(service, _)| service).unwrap_or_default()
+    path.rsplit_once('/').map_or_default(|(service, _)| service)
 }
 
 /// The name of the method, without its service.

@@ -90,7 +90,7 @@ fn is_for_shared_caches(reply: &HeaderMap) -> bool {
         let value = items(reply, &header::CACHE_CONTROL).find_map(|it| value_if_named(it, name))?;
         str::from_utf8(value).ok()?.parse::<u64>().ok()
     };
-    let kind = reply.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
+    let kind = reply.get(header::CONTENT_TYPE).map_or_default(HeaderValue::as_bytes);
     match seconds("s-maxage").or_else(|| seconds("max-age")) {
         Some(lifetime) => lifetime > 0,
         None => has("public") || STATIC_TYPES.iter().any(|it| kind.starts_with(it.as_bytes())),

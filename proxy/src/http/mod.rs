@@ -17,6 +17,7 @@ mod targets;
 mod upgrade;
 
 use std::{
+    mem::DropGuard,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     sync::Arc,
     time::Duration,
@@ -199,7 +200,7 @@ impl Front {
         } else {
             self.router.send_http(call, request, calls, recording).await
         };
-        waiting.got_reply();
+        DropGuard::dismiss(waiting);
 
         // 5. Its caller gets the program's reply.
         let (mut reply, home) = self.for_caller(reply, visit.is_some())?;

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    mem::DropGuard,
     sync::{Arc, MutexGuard},
     time::Duration,
 };
@@ -32,6 +33,8 @@ use crate::{requests::Recording, route};
 /// In a longer outage they fail at once.
 const WAIT_FOR_READY: Duration = Duration::from_secs(5);
 
+/// A path that does not exist is refused sooner.
+const LONG_WAIT: Duration = Duration::from_millis(900);
 /// Most services that are remembered after they have gone.
 const MAX_TARGETS: usize = 4_096;
 
@@ -59,6 +62,7 @@ impl Assignment {
     }
 }
 
+#[derive(Default)]
 struct Target {
     hosts: Vec<String>,
     once: Vec<String>,
@@ -191,9 +195,19 @@ impl Targets {
         self.name(found.unnamed?, status)
     }
 
-    /// Keep the result while a request waits for its reply.
-    pub(super) fn waiting<'a>(&'a self, found: &'a Found) -> Waiting<'a> {
-        Waiting { targets: self, unnamed: found.unnamed.as_ref().map(|it| (it, Instant::now())) }
+    /// Gives a route its name if its caller leaves after a long wait. Otherwise long polls that are never answered would be compared
+    /// with the quick requests of other routes that have no name, and count as an overload.
+    ///
+    /// Keep the result while a request waits for its reply, and dismiss it then.
+    pub(super) fn waiting<'a>(&'a self, found: &'a Found) -> DropGuard<(), impl FnOnce(())> {
+        let unnamed = found.unnamed.as_ref().map(|route| (route, Instant::now()));
+        DropGuard::new((), move |()| {
+            if let Some((route, since)) = unnamed
+                && since.elapsed() >= LONG_WAIT
+            {
+                self.name(route.clone(), StatusCode::OK);
+            }
+        })
     }
 
     fn name(&self, (service, route): (String, String), status: StatusCode) -> Option<Uri> {
@@ -210,32 +224,6 @@ impl Targets {
         let route = slugs.fold(&route);
         routes.answered(route.to_string(), self.created.elapsed());
         Some(routes.path(&route).0)
-    }
-}
-
-/// Gives a route its name if its caller leaves after a long wait. Otherwise long polls that are never answered would be compared
-/// with the quick requests of other routes that have no name, and count as an overload.
-pub(super) struct Waiting<'a> {
-    targets: &'a Targets,
-    unnamed: Option<(&'a (String, String), Instant)>,
-}
-
-impl Waiting<'_> {
-    /// A path that does not exist is refused sooner.
-    const LONG: Duration = Duration::from_millis(900);
-
-    pub(super) fn got_reply(mut self) {
-        self.unnamed = None;
-    }
-}
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        if let Some((route, since)) = self.unnamed
-            && since.elapsed() >= Self::LONG
-        {
-            self.targets.name(route.clone(), StatusCode::OK);
-        }
     }
 }
 
@@ -279,18 +267,7 @@ impl Table {
             if !self.targets.contains_key(*service)
                 && let Some(routes) = Routes::new(service)
             {
-                let new = Target {
-                    hosts: Vec::new(),
-                    once: Vec::new(),
-                    safe: Vec::new(),
-                    routes,
-                    slugs: Slugs::default(),
-                    is_sticky: false,
-                    is_offered: true,
-                    is_running: false,
-                    unready_since: None,
-                };
-                self.targets.insert((*service).to_owned(), new);
+                self.targets.insert((*service).to_owned(), Target { routes, ..Target::default() });
             }
         }
         for (service, target) in &mut self.targets {

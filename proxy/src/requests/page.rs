@@ -1,6 +1,6 @@
 //! Answers `wardkeep requests --proxy` at the port of the metrics: `POST /.wardkeep/requests`, with a query and a list in protobuf.
 
-use std::{convert::Infallible, sync::Arc};
+use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use http::{Method, Request, Response, StatusCode, header};
@@ -20,7 +20,7 @@ const MAX_QUERY_BYTES: usize = 16 << 10;
 
 /// Serves all paths but that of the metrics.
 pub(crate) fn service(records: Arc<Records>, channel: Replicated) -> BoxedService {
-    let serve = move |request| answer(records.clone(), channel.clone(), request).map(Ok::<_, Infallible>);
+    let serve = move |request| answer(records.clone(), channel.clone(), request).map(Ok::<_, !>);
     Arc::new(tower::service_fn(serve))
 }
 

@@ -1,14 +1,11 @@
 //! Follows one request to its end, however that comes.
 
-use std::{
-    pin::Pin,
-    sync::{Arc, Weak, atomic::Ordering::Relaxed},
-    task::{Context, Poll, ready},
-};
+use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, Request, Response, StatusCode, Uri};
-use http_body::{Body as HttpBody, Frame, SizeHint};
+use http_body::{Body as _, Frame};
+use http_body_util::BodyExt as _;
 use tonic::{Status, body::Body, transport::server::TcpConnectInfo};
 use wardkeep_proto::{
     Error,
@@ -178,13 +175,37 @@ impl Recording {
     /// Counts what the caller sends.
     pub(crate) fn request_body(&self, body: Body) -> Body {
         let Some(open) = &self.0 else { return body };
-        Body::new(Counted { body, side: Side::Request(Arc::downgrade(open)) })
+        // A body that nobody reads any more does not make the request last.
+        let open = Arc::downgrade(open);
+        Body::new(body.inspect_frame(move |frame| {
+            Recording(open.upgrade()).note(|record| record.request_bytes += data_bytes(frame));
+        }))
     }
 
     /// Counts what the caller gets. The request lasts as long as this body.
     pub(crate) fn reply_body(self, body: Body) -> Body {
         let Some(open) = self.0 else { return body };
-        Body::new(Counted { body, side: Side::Reply(open) })
+        let failing = open.clone();
+        let counted = body.inspect_frame(move |frame| {
+            open.note(|record| match frame.trailers_ref() {
+                Some(trailers) => read_grpc_status(record, trailers),
+                None => record.reply_bytes += data_bytes(frame),
+            })
+        });
+        Body::new(counted.inspect_err(move |status| failing.note(|record| note_cut_short(record, status))))
+    }
+}
+
+fn data_bytes(frame: &Frame<Bytes>) -> u64 {
+    frame.data_ref().map_or(0, |data| data.len() as u64)
+}
+
+fn note_cut_short(record: &mut Record, status: &Status) {
+    // After an upgrade, either side may just close the connection.
+    if record.reply.http != Some(101) {
+        record.reply.code = Some(status.code().into());
+        let id = status.metadata().get(ERROR_ID_KEY).and_then(|id| id.to_str().ok());
+        record.reply.explain(id.unwrap_or_default(), "the reply was cut short");
     }
 }
 
@@ -258,56 +279,5 @@ impl Drop for Open {
             record.request_id = record.id;
         }
         self.records.add(record, self.head.as_deref());
-    }
-}
-
-enum Side {
-    /// A body that nobody reads any more does not make the request last.
-    Request(Weak<Open>),
-    Reply(Arc<Open>),
-}
-
-struct Counted {
-    body: Body,
-    side: Side,
-}
-
-impl HttpBody for Counted {
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let polled = ready!(Pin::new(&mut self.body).poll_frame(cx));
-        let bytes = |frame: &Frame<Bytes>| frame.data_ref().map_or(0, |data| data.len() as u64);
-        match (&self.side, &polled) {
-            (Side::Request(open), Some(Ok(frame))) => {
-                Recording(open.upgrade()).note(|record| record.request_bytes += bytes(frame));
-            }
-            (Side::Reply(open), Some(Ok(frame))) => open.note(|record| match frame.trailers_ref() {
-                Some(trailers) => read_grpc_status(record, trailers),
-                None => record.reply_bytes += bytes(frame),
-            }),
-            (Side::Reply(open), Some(Err(status))) => open.note(|record| {
-                // After an upgrade, either side may just close the connection.
-                if record.reply.http != Some(101) {
-                    record.reply.code = Some(status.code().into());
-                    let id = status.metadata().get(ERROR_ID_KEY).and_then(|id| id.to_str().ok());
-                    record.reply.explain(id.unwrap_or_default(), "the reply was cut short");
-                }
-            }),
-            (_, None) | (Side::Request(_), Some(Err(_))) => {}
-        }
-        Poll::Ready(polled)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
     }
 }

@@ -3,7 +3,6 @@
 mod watched;
 
 use std::{
-    convert::Infallible,
     future::{poll_fn, ready},
     pin::{Pin, pin},
     sync::Arc,
@@ -264,7 +263,7 @@ fn answer<'a>(
     origin: &Origin,
     activity: &Arc<Activity>,
     upgrade: &'a Upgrade,
-) -> impl Future<Output = Result<Response<Body>, Infallible>> + use<'a> {
+) -> impl Future<Output = Result<Response<Body>, !>> + use<'a> {
     let is_ambiguous =
         request.headers().contains_key(header::TRANSFER_ENCODING) && activity.head_has_length();
     let exchange = activity.begin(origin.connection.call());

@@ -1,6 +1,6 @@
 //! Serves metrics over [HTTP](crate::web_port). The body of a request is not read.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header, request::Parts};
@@ -42,7 +42,7 @@ pub async fn serve<F: Future<Output = Option<Vec<Family>>> + Send + 'static>(
             Some(pages) => pages.serve(request),
             None => answer(request.into_parts().0, daemon, measure()).boxed(),
         };
-        answer.map(Ok::<_, Infallible>)
+        answer.map(Ok::<_, !>)
     };
     let limits = Limits {
         connections: limits.connections.min(MAX_CONNECTIONS),

@@ -177,7 +177,7 @@ pub fn legacy(
     for told in &legacy.wards {
         let Some(id) = ward(told.slot as usize) else { continue };
         let failures = usize::try_from(told.failures).unwrap_or_default().min(steward::MOST_DECIDED);
-        let decided = at(told.age_ms).map(|at| vec![at; failures]).unwrap_or_default();
+        let decided = at(told.age_ms).map_or_default(|at| vec![at; failures]);
         let recent = told.restart_ages_ms.iter().take(MAX_RESTARTS).filter_map(|age| at(*age)).collect();
         let restarts = told.restarts;
         let known = steward::WardMemory { boot, restarts, decided, recent, ..Default::default() };
@@ -205,7 +205,7 @@ pub fn legacy_message(
             slot: slot(id)?,
             restarts: known.restarts,
             failures: u32::try_from(known.decided.len()).unwrap_or(u32::MAX),
-            age_ms: known.decided.last().map(|at| age(*at)).unwrap_or_default(),
+            age_ms: known.decided.last().map_or_default(|at| age(*at)),
             restart_ages_ms: known.recent.iter().map(|at| age(*at)).collect(),
         })
     });
@@ -251,7 +251,7 @@ pub fn ward_event(ward: steward::WardId, change: &v1::WardChange) -> Option<stew
         let error = exit.error.as_ref();
         let cause = steward::Cause {
             // The kind of the exit already says how it ended. The error adds why.
-            reason: error.map(|e| e.what.clone()).unwrap_or_default(),
+            reason: error.map_or_default(|e| e.what.clone()),
             error_id: error.map(|e| e.id.as_str().into()),
             traceparent: (!exit.traceparent.is_empty()).then(|| exit.traceparent.as_str().into()),
         };

@@ -123,6 +123,7 @@ struct Named {
 }
 
 /// The routes of one service that have names.
+#[derive(Default)]
 pub struct Routes {
     /// The path of all other requests, and the beginning of each path.
     other: Uri,

@@ -241,9 +241,7 @@ impl HttpBody for Parts {
                 part.data = data;
                 part.is_last = rest.is_end_stream();
             }
-            Some(Ok(Err(frame))) => {
-                part.trailers = frame.trailers_ref().map(write_fields).unwrap_or_default()
-            }
+            Some(Ok(Err(frame))) => part.trailers = frame.trailers_ref().map_or_default(write_fields),
             Some(Err(status)) if self.direction == Direction::Reply => {
                 self.rest = None;
                 let mut trailers = HeaderMap::new();
