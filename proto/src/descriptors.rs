@@ -3,7 +3,9 @@
 use std::collections::{BTreeSet, HashMap};
 
 use prost::{DecodeError, Message as _};
-use prost_types::{FileDescriptorSet, method_options::IdempotencyLevel};
+use prost_types::{
+    FileDescriptorProto, FileDescriptorSet, MethodDescriptorProto, method_options::IdempotencyLevel,
+};
 
 /// What a descriptor says about a method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +25,16 @@ impl Method {
     pub fn streams(&self) -> bool {
         self.client_streaming || self.server_streaming
     }
+}
+
+/// The methods that a file defines, each with its path.
+#[doc(hidden)]
+pub fn methods_in(file: &FileDescriptorProto) -> impl Iterator<Item = (String, &MethodDescriptorProto)> {
+    let dot = if file.package().is_empty() { "" } else { "." };
+    file.service.iter().flat_map(move |service| {
+        let name = format!("{}{dot}{}", file.package(), service.name());
+        service.method.iter().map(move |method| (format!("/{name}/{}", method.name()), method))
+    })
 }
 
 /// Methods by path: `/package.Service/Method`.
@@ -55,12 +67,9 @@ impl Methods {
     /// # Errors
     /// Fails if the set cannot be decoded. Nothing is added in that case.
     pub fn add(&mut self, encoded: &[u8]) -> Result<(), DecodeError> {
-        let set = FileDescriptorSet::decode(encoded)?;
-        for (file, service) in set.file.iter().flat_map(|file| file.service.iter().map(move |s| (file, s))) {
-            let dot = if file.package().is_empty() { "" } else { "." };
-            for method in &service.method {
+        for file in FileDescriptorSet::decode(encoded)?.file {
+            for (path, method) in methods_in(&file) {
                 let level = method.options.as_ref().map_or_default(|o| o.idempotency_level());
-                let path = format!("/{}{dot}{}/{}", file.package(), service.name(), method.name());
                 let method = Method {
                     client_streaming: method.client_streaming(),
                     server_streaming: method.server_streaming(),

@@ -14,6 +14,8 @@ use prost_types::{
     field_descriptor_proto::{Label, Type},
 };
 
+use crate::descriptors::methods_in;
+
 /// Messages that are nested deeper are compared as bytes. Parsers of protobuf have the same limit.
 const MAX_DEPTH: usize = 100;
 
@@ -83,12 +85,8 @@ impl Types {
             let package =
                 if file.package().is_empty() { String::new() } else { format!(".{}", file.package()) };
             file.message_type.iter().for_each(|message| self.add_message(&package, message, file.syntax()));
-            for service in &file.service {
-                let name = format!("{package}.{}", service.name());
-                for method in &service.method {
-                    let path = format!("/{}/{}", &name[1..], method.name());
-                    self.replies.entry(path).or_insert_with(|| method.output_type().to_owned());
-                }
+            for (path, method) in methods_in(&file) {
+                self.replies.entry(path).or_insert_with(|| method.output_type().to_owned());
             }
         }
         Ok(())

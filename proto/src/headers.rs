@@ -190,3 +190,12 @@ pub fn remove_header(headers: &mut HeaderMap, name: &HeaderName) -> Option<Heade
     find_header(headers, name)?;
     headers.remove(name)
 }
+
+/// Removes all headers with such names.
+#[doc(hidden)]
+#[inline]
+pub fn remove_headers(headers: &mut HeaderMap, is_removed: impl Fn(&HeaderName) -> bool) {
+    for name in Vec::from_iter(headers.keys().filter(|name| is_removed(name)).cloned()) {
+        headers.remove(name);
+    }
+}

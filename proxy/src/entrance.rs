@@ -47,8 +47,6 @@ pub(super) fn identify(request: &mut Request<Body>) {
         request.headers_mut().insert(headers::ON_BEHALF_OF, name);
     } else if !is_http(request.uri().path()) {
         // With HTTP, the caller's headers are not those of the call.
-        let sent = request.headers_mut();
-        let ours = Vec::from_iter(sent.keys().filter(|name| name.as_str().starts_with("wardkeep-")).cloned());
-        ours.into_iter().for_each(|name| _ = sent.remove(name));
+        headers::remove_headers(request.headers_mut(), |name| name.as_str().starts_with("wardkeep-"));
     }
 }

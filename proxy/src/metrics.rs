@@ -136,12 +136,12 @@ impl Metrics {
                 "wardkeep_proxy_hedges_refused_total",
                 "Calls for which a hedge was due but not sent, to limit the load",
             )
-            .series([(Vec::new(), Value::Counter(stats.hedges_refused as f64))]),
+            .counter(stats.hedges_refused),
             metric(
                 "wardkeep_proxy_stream_waits_total",
                 "Attempts that waited over a second because a member allows no more streams",
             )
-            .series([(Vec::new(), Value::Counter(stats.waited_for_stream as f64))]),
+            .counter(stats.waited_for_stream),
             metric("wardkeep_proxy_member_state", "1 for the state that a member is in").series(states),
             metric("wardkeep_proxy_member_attempts_total", "Attempts at a member")
                 .series(each_member(&|_, it| Some(Value::Counter(it.attempts as f64)))),

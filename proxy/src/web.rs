@@ -11,7 +11,7 @@ use tonic::{Status, body::Body};
 use tonic_web::GrpcWebLayer;
 use tower::{Layer as _, ServiceExt as _, service_fn};
 use tower_http::cors::{AllowHeaders, CorsLayer};
-use wardkeep_proto::headers::SERVED_BY;
+use wardkeep_proto::headers::{SERVED_BY, remove_headers};
 use wardkeep_server::{boxed_service::BoxedService, redact::hide_details_but_metadata};
 
 use super::route::{NAME, Router};
@@ -40,12 +40,9 @@ pub(super) fn service(router: Arc<Router>, origins: &[String], allows_credential
         .allow_credentials(allows_credentials)
         .max_age(PREFLIGHT_AGE);
     let call = move |mut request: Request<Body>| {
-        let is_removed = |name: &&header::HeaderName| {
+        remove_headers(request.headers_mut(), |name| {
             name.as_str().starts_with("wardkeep-") || OF_THE_CONNECTION.contains(&name.as_str())
-        };
-        for name in Vec::from_iter(request.headers().keys().filter(is_removed).cloned()) {
-            request.headers_mut().remove(name);
-        }
+        });
         let path = request.uri().path();
         if path.starts_with("/grpc.reflection.") || path == "/grpc.health.v1.Health/List" {
             return ready(Ok(

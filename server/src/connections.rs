@@ -15,7 +15,6 @@ use std::{
     time::Duration,
 };
 
-use nix::sys::resource::{Resource, getrlimit};
 use tokio::{
     sync::Notify,
     task::spawn_blocking,
@@ -23,7 +22,7 @@ use tokio::{
 };
 use wardkeep_proto::sync::Mutex;
 
-use crate::{memory_trim, open_files, peer::Peer};
+use crate::{memory_trim, open_files, peer::Peer, throttle::Throttle};
 
 /// A connection that has not made a call after this time counts as unused.
 const FIRST_CALL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -43,9 +42,6 @@ const TRIM_AFTER_IDLE: usize = 64;
 
 /// How long to wait before that, so that the rest can close, too.
 const TRIM_DELAY: Duration = Duration::from_secs(1);
-
-/// Minimum interval between two warnings about too many connections.
-const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// All open connections, up to a limit.
 #[derive(Debug)]
@@ -72,7 +68,8 @@ struct Open {
     next: u64,
     /// The highest number of open connections since memory was last returned.
     peak: usize,
-    warned_at: Option<Instant>,
+    /// About too many connections: one in a minute.
+    warnings: Throttle<1, 1, 60>,
 }
 
 /// An open connection.
@@ -104,7 +101,7 @@ impl Connections {
     /// is reserved for everything else. If the limit is low, the reserved part is larger, because a process
     /// always needs some dozens.
     pub(crate) fn new(most: usize) -> Arc<Self> {
-        let files = getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, _)| soft);
+        let files = open_files::limit();
         let others = (files / 4).max(RESERVED_FILES).min(files / 2);
         let files = usize::try_from(files - others).unwrap_or(usize::MAX);
         let lacks_files = most >= files || most == open_files::room_for_http_callers();
@@ -194,8 +191,7 @@ impl Connections {
             })
             .collect();
         let closed = to_close(&seen, newcomer, self.margin(), Peer::is_own);
-        if open.warned_at.is_none_or(|warned_at| now.duration_since(warned_at) >= WARNING_INTERVAL) {
-            open.warned_at = Some(now);
+        if open.warnings.admits("", now) {
             let peer = closed.first().and_then(|id| open.all.get(id)).map(|c| c.peer);
             tracing::warn!(
                 open = seen.len(),

@@ -27,7 +27,7 @@ thread_local! {
     static MAY_USE_RESERVE: Cell<bool> = const { Cell::new(false) };
 }
 
-fn limit() -> u64 {
+pub(crate) fn limit() -> u64 {
     getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, _)| soft)
 }
 

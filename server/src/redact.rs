@@ -14,8 +14,8 @@ use wardkeep_proto::{
 /// The headers and trailers that every failed reply keeps. The redacted error is added to them.
 const ALLOWED: [HeaderName; 5] = [
     header::CONTENT_TYPE,
-    HeaderName::from_static("grpc-status"),
-    HeaderName::from_static("grpc-encoding"),
+    headers::GRPC_STATUS,
+    headers::GRPC_ENCODING,
     headers::RETRY_PUSHBACK,
     headers::LOST,
 ];
@@ -51,10 +51,9 @@ fn redact(response: Response<Body>, node: Option<Arc<str>>, keeps_metadata: bool
     let node_of_error = node.clone();
     let body = body
         .map_frame(move |mut frame| {
-            frame
-                .trailers_mut()
-                .into_iter()
-                .for_each(|trailers| hide_failure(trailers, node.as_deref(), keeps_metadata));
+            if let Some(trailers) = frame.trailers_mut() {
+                hide_failure(trailers, node.as_deref(), keeps_metadata);
+            }
             frame
         })
         .map_err(move |status: Status| untrusted(&Error::from_status(&status), node_of_error.as_deref()));
@@ -76,10 +75,7 @@ fn hide_failure(headers: &mut HeaderMap, node: Option<&str>, keeps_metadata: boo
         && error.as_proto().said_by.is_empty();
     let is_metadata = |key: &str| !key.starts_with("grpc-") && !key.starts_with("wardkeep-");
     let stays = |key: &HeaderName| ALLOWED.contains(key) || (keeps_metadata && is_metadata(key.as_str()));
-    let removed: Vec<_> = headers.keys().filter(|key| !stays(key)).cloned().collect();
-    for key in removed {
-        headers.remove(key);
-    }
+    headers::remove_headers(headers, |key| !stays(key));
     // Our own header values are always valid.
     let _ = untrusted(&error, node).add_header(headers);
 }

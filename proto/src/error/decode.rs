@@ -147,17 +147,14 @@ fn check_and_read(status: &Status, now: DateTime<Utc>) -> Result<(Error, Came), 
 
 /// Checks a record from a peer. Returns what is wrong with it.
 fn check(e: &v1::Error, status: &Status, now: DateTime<Utc>) -> Result<(), &'static str> {
-    let at = e.occurred_at.unwrap_or_default();
-    let at = u32::try_from(at.nanos).ok().and_then(|nanos| DateTime::from_timestamp(at.seconds, nanos));
     let long = [e.causes.len(), e.hops.len(), e.related_ids.len(), e.truncated.len(), e.output.len()]
         .into_iter()
         .max();
     let wide = e.hops.iter().map(|hop| hop.sites.len().max(hop.frames.len()).max(hop.functions.len())).max();
-    match at {
+    match crate::date(e.occurred_at) {
         _ if e.version == 0 => Err("no version"),
         _ if !is_id(&e.id) => Err("no ID"),
         None => Err("no time"),
-        Some(_) if e.occurred_at.is_none() => Err("no time"),
         Some(at) if at > now + MAX_CLOCK_AHEAD => Err("a time in the future"),
         _ if e.machine.is_empty() => Err("no machine"),
         _ if e.domain.is_empty() || e.kind.is_empty() => Err("no kind"),

@@ -97,15 +97,13 @@ impl UnsentErrors {
     }
 
     fn keep(&mut self, mut record: v1::Error, text_bytes: usize) {
-        let room = self.records.len() < MAX_RECORDS;
+        if self.records.len() >= MAX_RECORDS {
+            return self.count(&record);
+        }
         let Some(tally) = self.tally(&record.group_hash, record.occurred_at) else {
             self.dropped += 1;
             return;
         };
-        if !room {
-            tally.further += 1;
-            return;
-        }
         tally.records_kept += 1;
         limit_texts(&mut record, text_bytes);
         self.records.push_back(record);

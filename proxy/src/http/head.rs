@@ -7,7 +7,7 @@ use http::{
 };
 use tonic::transport::server::TcpConnectInfo;
 use wardkeep_proto::{
-    headers::find_header,
+    headers::{find_header, remove_headers},
     protocol::http::{
         FORWARDED_FOR, FORWARDED_HOST, FORWARDED_PROTO, has_item, hosts, items, remove_hop_by_hop,
     },
@@ -107,12 +107,8 @@ fn check_verb_and_framing(head: &mut Parts, has: Present) -> Result<(), Refusal>
         return Err(bad("The path of a request must begin with a slash."));
     }
     // hyper has made sure that the last one is `chunked`.
-    if has.transfer_encoding {
-        let (mut encodings, line) =
-            (items(&head.headers, &header::TRANSFER_ENCODING), "Transfer-Encoding can only be chunked.");
-        if encodings.nth(1).is_some() {
-            return Err(bad(line));
-        }
+    if has.transfer_encoding && items(&head.headers, &header::TRANSFER_ENCODING).nth(1).is_some() {
+        return Err(bad("Transfer-Encoding can only be chunked."));
     }
     if head.method == Method::OPTIONS || head.method == Method::TRACE {
         let left =
@@ -173,14 +169,11 @@ fn remove_unbelieved(headers: &mut HeaderMap, is_trusted: bool) {
             (name.as_str(), |(ours, theirs)| ours == theirs || (ours, theirs) == (b'-', b'_'));
         name.len() >= start.len() && start.bytes().zip(name.bytes()).all(is_same)
     };
-    let is_removed = |name: &&HeaderName| {
+    remove_headers(headers, |name| {
         begins(name, "wardkeep-")
             || !is_trusted
-                && (*name == header::FORWARDED || begins(name, "x-forwarded-") || begins(name, "x-real-ip"))
-    };
-    for name in Vec::from_iter(headers.keys().filter(is_removed).cloned()) {
-        headers.remove(name);
-    }
+                && (name == header::FORWARDED || begins(name, "x-forwarded-") || begins(name, "x-real-ip"))
+    });
 }
 
 fn add_forwarded(headers: &mut HeaderMap, peer: Option<IpAddr>, host: &HeaderValue) {

@@ -28,7 +28,6 @@ use wardkeep_node::AttemptsInFlight;
 use wardkeep_proto::{
     error::Code,
     machine_name,
-    patterns::ANY_SERVICE,
     protocol::http::ward_of,
     requests::{Keep as _, Kept, query, totals},
     sync::Mutex,
@@ -37,6 +36,7 @@ use wardkeep_proto::{
 
 use self::{log_file::LogFile, log_line::Head, losses::Losses, record::Record};
 pub(super) use self::{log_file::check_path, recording::Recording};
+use crate::public_ward::offer_for;
 
 /// Each attempt takes a place. With the longest texts, all places together need less than 6 MiB.
 const RECENT: usize = 2_048;
@@ -178,8 +178,7 @@ impl Records {
 
 /// The ward that has a service. Plain servers go by the name of the service.
 fn ward<'a>(service: &'a str, members: &'a [Member]) -> &'a str {
-    let offering = |service: &str| members.iter().flat_map(|it| &it.offers).find(|it| it.service == service);
-    let of_grpc = || offering(service).or_else(|| offering(ANY_SERVICE)).map(|offer| offer.ward.as_str());
+    let of_grpc = || offer_for(service, members).map(|(_, offer)| offer.ward.as_str());
     ward_of(service)
         .or_else(of_grpc)
         .filter(|ward| !ward.is_empty() && !service.is_empty())

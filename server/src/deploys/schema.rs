@@ -9,7 +9,7 @@ use prost_types::{
     DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorSet, MethodDescriptorProto,
     field_descriptor_proto::{Label, Type},
 };
-use wardkeep_proto::v1::SchemaChange;
+use wardkeep_proto::{descriptors::methods_in, v1::SchemaChange};
 
 /// Most changes that are reported. Those that break callers come first.
 pub const MAX_CHANGES: usize = 64;
@@ -33,12 +33,8 @@ impl Schema {
             for file in FileDescriptorSet::decode(set.as_ref())?.file {
                 let scope =
                     if file.package().is_empty() { String::new() } else { format!(".{}", file.package()) };
-                for service in &file.service {
-                    let name = format!("{scope}.{}", service.name());
-                    for method in &service.method {
-                        let path = format!("/{}/{}", &name[1..], method.name());
-                        schema.methods.entry(path).or_insert_with(|| method.clone());
-                    }
+                for (path, method) in methods_in(&file) {
+                    schema.methods.entry(path).or_insert_with(|| method.clone());
                 }
                 schema.add_types(&scope, file.message_type, file.enum_type);
             }

@@ -136,19 +136,18 @@ impl Authority {
         if !(SHORTEST_LIFETIME..=LONGEST_LIFETIME).contains(&lifetime) {
             return refuse("the lifetime of certificates must be between 10 seconds and a year");
         }
-        let (previous, tokens, members, revoked, changes) = Default::default();
         Ok(Self {
             address,
             host,
             lifetime,
             root: Root::new(None, now)?,
-            previous,
-            tokens,
-            members,
-            revoked,
+            previous: None,
+            tokens: BTreeMap::new(),
+            members: BTreeMap::new(),
+            revoked: BTreeMap::new(),
             ephemeral: BTreeSet::new(),
             up: BTreeSet::new(),
-            changes,
+            changes: VecDeque::new(),
         })
     }
 
