@@ -8,8 +8,7 @@ use bollard::{
     errors::Error,
     models::{ContainerCreateBody, NetworkConnectRequest, NetworkingConfig},
     query_parameters::{
-        CreateContainerOptions, InspectImageOptions, LogsOptions, RemoveContainerOptions,
-        RenameContainerOptions, StatsOptions,
+        CreateContainerOptions, LogsOptions, RemoveContainerOptions, RenameContainerOptions, StatsOptions,
     },
 };
 use chrono::{DateTime, Utc};
@@ -39,6 +38,8 @@ const EARLIER_LINES: &str = "200";
 const EVENTS_DELAY: Duration = Duration::from_millis(500);
 
 const REOPEN_PAUSE: Duration = Duration::from_secs(2);
+/// `v` would remove the anonymous volumes of a container.
+const KEEPING_VOLUMES: RemoveContainerOptions = RemoveContainerOptions { force: true, v: false, link: false };
 
 /// The engine, for one service.
 #[derive(Debug)]
@@ -71,6 +72,11 @@ impl Compose {
     /// For a request that waits until a container has stopped.
     fn patient(&self, container: &Known) -> Docker {
         self.docker.clone().with_timeout(container.stop_timeout() + 3 * REQUEST_TIMEOUT)
+    }
+
+    /// For a request that makes, starts or removes a new container.
+    fn slow(&self) -> Docker {
+        self.docker.clone().with_timeout(6 * REQUEST_TIMEOUT)
     }
 
     async fn change(&self, container: &Known, change: Change) -> Result<(), Error> {
@@ -189,9 +195,7 @@ impl Compose {
     async fn remove(&self, container: &Known) -> Result<(), Error> {
         let (id, docker) = (container.id(), self.patient(container));
         unless_absent(docker.stop_container(id, None).await)?;
-        // `v` would remove its anonymous volumes.
-        let options = RemoveContainerOptions { force: true, v: false, link: false };
-        unless_absent(docker.remove_container(id, Some(options)).await)?;
+        unless_absent(docker.remove_container(id, Some(KEEPING_VOLUMES)).await)?;
         self.inspect(id).await?;
         self.rename_successors().await
     }
@@ -275,11 +279,7 @@ impl Compose {
     async fn create(&self, settings: Settings, tag: &str, image: &str) -> Result<String, Error> {
         let Settings { name, body, mut networks } = settings;
         // `compose ps` shows what is named here.
-        let is_tagged = self
-            .docker
-            .inspect_image(tag, None::<InspectImageOptions>)
-            .await
-            .is_ok_and(|it| it.id.as_deref() == Some(image));
+        let is_tagged = self.image(tag).await.is_ok_and(|it| it.id.as_deref() == Some(image));
         // Engines before 25 take only one network at first.
         let first =
             body.host_config.as_ref().and_then(|host| networks.remove_entry(host.network_mode.as_ref()?));
@@ -288,11 +288,9 @@ impl Compose {
             networking_config: Some(NetworkingConfig { endpoints_config: Some(first.into_iter().collect()) }),
             ..body
         };
-        let docker = self.docker.clone().with_timeout(6 * REQUEST_TIMEOUT);
-        let id = docker
-            .create_container(Some(CreateContainerOptions { name: Some(name), ..Default::default() }), body)
-            .await?
-            .id;
+        let docker = self.slow();
+        let options = CreateContainerOptions { name: Some(name), ..Default::default() };
+        let id = docker.create_container(Some(options), body).await?.id;
         let connect = async {
             self.inspect(&id).await?;
             if self.known(&id).and_then(|it| it.inspected.image).as_deref() != Some(image) {
@@ -311,16 +309,12 @@ impl Compose {
     }
 
     async fn start_or_remove(&self, id: &str) -> Result<(), Error> {
-        let docker = self.docker.clone().with_timeout(6 * REQUEST_TIMEOUT);
-        self.remove_if_failed(id, docker.start_container(id, None).await.map(drop)).await
+        self.remove_if_failed(id, self.slow().start_container(id, None).await.map(drop)).await
     }
 
     async fn remove_if_failed(&self, id: &str, outcome: Result<(), Error>) -> Result<(), Error> {
         if outcome.is_err() {
-            let docker = self.docker.clone().with_timeout(6 * REQUEST_TIMEOUT);
-            docker
-                .remove_container(id, Some(RemoveContainerOptions { force: true, v: false, link: false }))
-                .await?;
+            self.slow().remove_container(id, Some(KEEPING_VOLUMES)).await?;
         }
         self.inspect(id).await.and(outcome)
     }

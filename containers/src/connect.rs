@@ -10,7 +10,7 @@ use tokio::{
 use wardkeep_config::launch::SOCKET;
 use wardkeep_proto::machine_name;
 
-use super::{RETRY_PAUSE, container::PROJECT, is_absent};
+use super::{RETRY_PAUSE, container::PROJECT, engine_says, if_present};
 use crate::engine::{REQUEST_TIMEOUT, describe};
 
 /// How long a socket proxy may take to start beside us.
@@ -69,10 +69,8 @@ pub(super) async fn own_container(docker: &Docker) -> Result<(String, String), S
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     let not_of_compose =
         || "--docker is for a service of a compose project; add wardkeep to your compose file".to_owned();
-    let own = match docker.inspect_container(id_in(&mounts).unwrap_or(machine_name()), None).await {
-        Err(error) if is_absent(&error) => return Err(not_of_compose()),
-        answer => answer.map_err(|error| format!("the container engine says: {}", describe(&error)))?,
-    };
+    let own = docker.inspect_container(id_in(&mounts).unwrap_or(machine_name()), None).await;
+    let own = if_present(own).map_err(engine_says)?.ok_or_else(not_of_compose)?;
     let mode = own.host_config.and_then(|it| it.network_mode).unwrap_or_default();
     if mode == "host" || mode.starts_with("container:") {
         // Its control API is on loopback.

@@ -7,8 +7,8 @@ use std::{
 };
 
 use bollard::models::{
-    ContainerInspectResponse, ContainerState, ContainerStateStatusEnum as Status, EndpointSettings,
-    HealthStatusEnum, HealthcheckResult, RestartPolicyNameEnum,
+    ContainerConfig, ContainerInspectResponse, ContainerState, ContainerStateStatusEnum as Status,
+    EndpointSettings, HealthStatusEnum, HealthcheckResult, HostConfig, RestartPolicyNameEnum,
 };
 use chrono::{DateTime, Utc};
 use nix::sys::signal::Signal;
@@ -88,8 +88,16 @@ impl Known {
         self.name().split_once('_').filter(is_id).map_or(self.name(), |(_, name)| name)
     }
 
+    pub(super) fn config(&self) -> Option<&ContainerConfig> {
+        self.inspected.config.as_ref()
+    }
+
+    pub(super) fn host(&self) -> Option<&HostConfig> {
+        self.inspected.host_config.as_ref()
+    }
+
     pub(super) fn labels(&self) -> Option<&HashMap<String, String>> {
-        self.inspected.config.as_ref()?.labels.as_ref()
+        self.config()?.labels.as_ref()
     }
 
     pub(super) fn label(&self, name: &str) -> Option<&str> {
@@ -102,6 +110,11 @@ impl Known {
         self.label(SERVICE).filter(|_| is_replica || self.is_candidate())
     }
 
+    /// Whether it has any label of ours.
+    pub(super) fn is_labelled(&self) -> bool {
+        self.labels().into_iter().flatten().any(|(name, _)| name.starts_with("wardkeep."))
+    }
+
     pub(super) fn is_candidate(&self) -> bool {
         self.label(CANDIDATE).is_some()
     }
@@ -111,7 +124,7 @@ impl Known {
     }
 
     pub(super) fn tag(&self) -> &str {
-        self.label(TAG).or_else(|| self.inspected.config.as_ref()?.image.as_deref()).unwrap_or_default()
+        self.label(TAG).or_else(|| self.config()?.image.as_deref()).unwrap_or_default()
     }
 
     pub(super) fn networks(&self) -> impl Iterator<Item = (&String, &EndpointSettings)> {
@@ -120,7 +133,7 @@ impl Known {
 
     /// The ID of the container whose network it uses.
     pub(super) fn network_owner(&self) -> Option<&str> {
-        self.inspected.host_config.as_ref()?.network_mode.as_ref()?.strip_prefix("container:")
+        self.host()?.network_mode.as_ref()?.strip_prefix("container:")
     }
 
     /// Its address in each network.
@@ -144,7 +157,7 @@ impl Known {
         Some(SocketAddr::new(ip.unwrap_or([127, 0, 0, 1].into()), port).to_string())
     }
 
-    fn of_state<T>(&self, field: impl FnOnce(&ContainerState) -> Option<T>) -> Option<T> {
+    fn of_state<'a, T>(&'a self, field: impl FnOnce(&'a ContainerState) -> Option<T>) -> Option<T> {
         self.inspected.state.as_ref().and_then(field)
     }
 
@@ -157,20 +170,13 @@ impl Known {
     }
 
     pub(super) fn stop_timeout(&self) -> Duration {
-        let seconds = self.inspected.config.as_ref().and_then(|it| it.stop_timeout);
-        seconds
-            .and_then(|it| u32::try_from(it).ok())
-            .map_or(STOP_TIMEOUT, |it| Duration::from_secs(it.into()))
+        let seconds = self.config().and_then(|it| u32::try_from(it.stop_timeout?).ok());
+        seconds.map_or(STOP_TIMEOUT, |it| Duration::from_secs(it.into()))
     }
 
     /// Whether `docker stop` sends it the signal with this number.
     fn stops_at(&self, number: &str) -> bool {
-        let name = self
-            .inspected
-            .config
-            .as_ref()
-            .and_then(|it| it.stop_signal.as_deref())
-            .filter(|it| !it.is_empty());
+        let name = self.config().and_then(|it| it.stop_signal.as_deref()).filter(|it| !it.is_empty());
         let name = name.unwrap_or("TERM").trim_start_matches("SIG");
         match format!("SIG{name}").parse::<Signal>() {
             Ok(signal) => number.parse() == Ok(signal as i32),
@@ -220,7 +226,7 @@ impl Known {
 
     /// Whether it looks like a task that is done, such as a migration.
     pub(super) fn has_finished(&self) -> bool {
-        let policy = self.inspected.host_config.as_ref().and_then(|it| it.restart_policy.as_ref()?.name);
+        let policy = self.host().and_then(|it| it.restart_policy.as_ref()?.name);
         let runs_on =
             matches!(policy, Some(RestartPolicyNameEnum::ALWAYS | RestartPolicyNameEnum::UNLESS_STOPPED));
         let has_ended_well =
@@ -243,21 +249,11 @@ impl Known {
             let end: DateTime<Utc> = check.end.as_ref()?.parse().ok()?;
             Some((start, (end - start).to_std().ok()?, check.exit_code == Some(0)))
         };
-        self.inspected
-            .state
-            .iter()
-            .filter_map(|it| it.health.as_ref()?.log.as_ref())
-            .flatten()
-            .filter_map(read)
+        self.of_state(|it| it.health.as_ref()?.log.as_ref()).into_iter().flatten().filter_map(read)
     }
 
     fn check_interval(&self) -> Duration {
-        let nanos = self
-            .inspected
-            .config
-            .as_ref()
-            .and_then(|it| it.healthcheck.as_ref()?.interval)
-            .filter(|it| *it > 0);
+        let nanos = self.config().and_then(|it| it.healthcheck.as_ref()?.interval).filter(|it| *it > 0);
         let interval = nanos.map_or(CHECK_INTERVAL, |it| Duration::from_nanos(it.unsigned_abs()));
         self.of_state(|it| it.health.as_ref().map(|_| interval)).unwrap_or_default()
     }
@@ -282,7 +278,7 @@ impl Known {
     }
 
     fn has_used_up_its_restarts(&self) -> bool {
-        let policy = self.inspected.host_config.as_ref().and_then(|it| it.restart_policy.as_ref());
+        let policy = self.host().and_then(|it| it.restart_policy.as_ref());
         let policy = policy.filter(|it| it.name == Some(RestartPolicyNameEnum::ON_FAILURE));
         policy
             .and_then(|it| it.maximum_retry_count)
@@ -290,7 +286,7 @@ impl Known {
     }
 
     pub(super) fn health(&self) -> Health {
-        let Some(health) = self.inspected.state.as_ref().and_then(|it| it.health.as_ref()) else {
+        let Some(health) = self.of_state(|it| it.health.as_ref()) else {
             return Health::Fine;
         };
         let last = health.log.iter().flatten().next_back();
@@ -323,7 +319,7 @@ impl Known {
         Container {
             id: self.id().to_owned(),
             name: self.final_name().to_owned(),
-            image: self.inspected.image.clone().unwrap_or_default(),
+            image: self.image().to_owned(),
             pid: self.of_state(|it| it.pid?.try_into().ok()).unwrap_or_default(),
             started_at: self.started_at(),
             address: shared.zip(port).map(SocketAddr::from),

@@ -15,7 +15,7 @@ pub(super) struct Defaults {
 
 /// Splits the variables of a container into those of the compose file, and the rest. The engine puts the image's last, in their order.
 pub(super) fn split_variables<'a>(container: &'a Known, image: &ImageConfig) -> (&'a [String], &'a [String]) {
-    let all = container.inspected.config.as_ref().and_then(|it| it.env.as_deref()).unwrap_or_default();
+    let all = container.config().and_then(|it| it.env.as_deref()).unwrap_or_default();
     let mut of_image = image.env.iter().flatten().rev();
     let inherited = all.iter().rev().take_while(|variable| of_image.any(|it| it == *variable)).count();
     all.split_at(all.len() - inherited)
@@ -23,7 +23,7 @@ pub(super) fn split_variables<'a>(container: &'a Known, image: &ImageConfig) -> 
 
 /// The user that the compose file sets, or may set.
 pub(super) fn possible_user(container: &Known) -> Option<&str> {
-    let user = container.inspected.config.as_ref()?.user.as_deref()?;
+    let user = container.config()?.user.as_deref()?;
     (!user.is_empty() && container.label(USER_OF_IMAGE).is_none()).then_some(user)
 }
 

@@ -85,8 +85,7 @@ impl Compose {
 
     /// Leaves it to the engine if that refuses, or if the check hangs: we could not end it.
     async fn check_until_passed(&self, id: &str, address: SocketAddr) {
-        let check =
-            self.project.lock().containers.get(id).and_then(|it| check_of(it.inspected.config.as_ref()?));
+        let check = self.project.lock().containers.get(id).and_then(|it| check_of(it.config()?));
         let Some((command, limit)) = check else { return };
         while !matches!(timeout(REQUEST_TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_))) {
             sleep(POLL_INTERVAL).await;

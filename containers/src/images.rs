@@ -12,14 +12,14 @@ use std::{
 
 use bollard::{
     errors::Error,
-    models::{ImageConfig, ImageManifestSummary, ImageManifestSummaryKindEnum},
+    models::{ImageConfig, ImageInspect, ImageManifestSummary, ImageManifestSummaryKindEnum},
     query_parameters::{InspectImageOptions, ListImagesOptions, RemoveImageOptions, TagImageOptions},
 };
 use chrono::Utc;
 use tokio::time::timeout;
 use wardkeep_node::containers::short_id;
 
-use super::{Compose, container::Known, is_absent, settings::IMAGE, unless_absent};
+use super::{Compose, container::Known, if_present, settings::IMAGE, unless_absent};
 use crate::engine::describe;
 
 /// Its tags are PROJECT.SERVICE.ID.
@@ -61,11 +61,8 @@ impl Compose {
             self.docker.list_images(Some(ListImagesOptions { all: true, ..Default::default() })).await?;
         let (tags, mut tagged) = (self.project.lock().tags(), BTreeMap::new());
         for tag in tags {
-            let id = match self.docker.inspect_image(&tag, None::<InspectImageOptions>).await {
-                Err(error) if is_absent(&error) => None,
-                answer => answer?.id,
-            };
-            tagged.insert(tag, id);
+            let image = if_present(self.image(&tag).await)?;
+            tagged.insert(tag, image.and_then(|it| it.id));
         }
         let mut project = self.project.lock();
         (project.images, project.tagged) =
@@ -74,8 +71,12 @@ impl Compose {
         Ok(())
     }
 
+    pub(super) async fn image(&self, name: &str) -> Result<ImageInspect, Error> {
+        self.docker.inspect_image(name, None::<InspectImageOptions>).await
+    }
+
     pub(super) async fn defaults_of(&self, image: &str) -> Result<ImageConfig, Error> {
-        Ok(self.docker.inspect_image(image, None::<InspectImageOptions>).await?.config.unwrap_or_default())
+        Ok(self.image(image).await?.config.unwrap_or_default())
     }
 
     /// What the Compose that has made `old` calls the image with this ID. From 5.4 on, that is its manifest if the store has those.

@@ -107,8 +107,17 @@ async fn list_containers(docker: &Docker, project: &str) -> Result<Vec<Container
     docker.list_containers(Some(options)).await
 }
 
+/// `None` if the engine has no such thing.
+fn if_present<T>(answer: Result<T, Error>) -> Result<Option<T>, Error> {
+    answer.map(Some).or_else(|error| if is_absent(&error) { Ok(None) } else { Err(error) })
+}
+
 fn unless_absent<T>(answer: Result<T, Error>) -> Result<(), Error> {
-    answer.map(drop).or_else(|error| if is_absent(&error) { Ok(()) } else { Err(error) })
+    if_present(answer).map(drop)
+}
+
+fn engine_says(error: Error) -> String {
+    format!("the container engine says: {}", describe(&error))
 }
 
 impl Compose {
@@ -118,10 +127,7 @@ impl Compose {
     /// Says in one line why there is no engine or no project, and what to do.
     pub async fn open() -> Result<Arc<Self>, String> {
         let compose = Self::read().await?;
-        compose
-            .clean_up()
-            .await
-            .map_err(|error| format!("the container engine says: {}", describe(&error)))?;
+        compose.clean_up().await.map_err(engine_says)?;
         compose.project.lock().publish();
         Ok(compose)
     }
@@ -142,7 +148,7 @@ impl Compose {
             }
             Ok(())
         };
-        read.await.map_err(|error| format!("the container engine says: {}", describe(&error)))?;
+        read.await.map_err(engine_says)?;
         compose.project.lock().publish();
         Ok(compose)
     }
@@ -302,10 +308,7 @@ impl Compose {
 
     async fn inspect(&self, id: &str) -> Result<(), Error> {
         let _in_order = self.asking.lock().await;
-        let found = match self.docker.inspect_container(id, None).await {
-            Err(error) if is_absent(&error) => None,
-            answer => Some(answer?),
-        };
+        let found = if_present(self.docker.inspect_container(id, None).await)?;
         let mut project = self.project.lock();
         project.set(id, found);
         project.publish();

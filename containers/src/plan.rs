@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use bollard::query_parameters::InspectImageOptions;
 use wardkeep_node::containers::DeployPlan;
 
 use super::{
@@ -33,7 +32,7 @@ impl Compose {
         }
         let explain =
             |error, if_absent: &str| if is_absent(&error) { if_absent.to_owned() } else { describe(&error) };
-        let new = self.docker.inspect_image(&name, None::<InspectImageOptions>).await;
+        let new = self.image(&name).await;
         let new =
             new.map_err(|error| explain(error, &format!("there is no image {name}; build or pull it")))?;
         let is_gone = "the image of its containers was removed before wardkeep could tag it; use `docker compose up -d` this time";

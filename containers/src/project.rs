@@ -208,12 +208,9 @@ impl Project {
         self.running_images.send_if_modified(|known| std::mem::replace(known, images) != *known);
         for (name, sender) in &self.senders {
             let now = self.services.get(name).map_or_default(|it| self.describe(name, &it.description.0));
-            sender.send_if_modified(|known| {
-                **known != now && {
-                    *known = Arc::new(now);
-                    true
-                }
-            });
+            if **sender.borrow() != now {
+                sender.send_replace(Arc::new(now));
+            }
         }
         let awaited = self.senders.values().flat_map(|it| first_check::awaited(&it.borrow())).collect();
         self.awaited.send_if_modified(|known| std::mem::replace(known, awaited) != *known);
@@ -267,10 +264,7 @@ impl Project {
             BTreeSet::from_iter(self.own().into_iter().flat_map(Known::networks).map(|(name, _)| name));
         let port = description.port.map(|(_, port)| port);
         // While compose replaces them, some may be from before the service had its label.
-        let is_labelled = |it: &&Known| {
-            it.is_candidate() || it.labels().is_some_and(|it| it.keys().any(|it| it.starts_with("wardkeep.")))
-        };
-        let labelled = self.containers_of(name).filter(is_labelled);
+        let labelled = self.containers_of(name).filter(|it| it.is_candidate() || it.is_labelled());
         let mut containers = Vec::from_iter(labelled.map(|it| Container {
             state: self.state_of(it, name, description),
             needs_restart_after: self.restarted_neighbour(it).map(str::to_owned),

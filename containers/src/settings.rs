@@ -71,7 +71,7 @@ pub(super) fn exclusive<'a>(
     all: impl Iterator<Item = &'a Known>,
     ours: Option<&Known>,
 ) -> Option<String> {
-    let host = container.inspected.host_config.as_ref()?;
+    let host = container.host()?;
     let mut bindings =
         host.port_bindings.iter().flatten().flat_map(|(_, bindings)| bindings.iter().flatten());
     if let Some(port) = bindings.find(|it| is_fixed(&it.host_port)).and_then(|it| it.host_port.as_ref()) {
@@ -96,7 +96,7 @@ pub(super) fn irreplaceable<'a>(
     mut all: impl Iterator<Item = &'a Known>,
     ours: Option<&Known>,
 ) -> Option<String> {
-    let host = container.inspected.host_config.as_ref()?;
+    let host = container.host()?;
     let mut wishes = container.networks().filter_map(|(_, it)| it.ipam_config.as_ref());
     if wishes.any(|it| is_fixed(&it.ipv4_address) || is_fixed(&it.ipv6_address)) {
         return Some("it has a fixed address; remove `ipv4_address` and `ipv6_address`".to_owned());
@@ -108,8 +108,7 @@ pub(super) fn irreplaceable<'a>(
         return Some("it has no network of its own; remove `network_mode`".to_owned());
     }
     let joins_it = |other: &&Known| {
-        let modes =
-            other.inspected.host_config.iter().flat_map(|it| [&it.network_mode, &it.pid_mode, &it.ipc_mode]);
+        let modes = other.host().into_iter().flat_map(|it| [&it.network_mode, &it.pid_mode, &it.ipc_mode]);
         modes.flatten().any(|mode| mode.strip_prefix("container:") == Some(container.id()))
     };
     all.find(joins_it).map(|other| format!("{} runs in one of its namespaces", other.name()))

@@ -90,9 +90,7 @@ impl Scope {
 
     /// Our own container has the socket, and so may one that the owner has not labelled.
     pub(super) fn may_change(&self, container: &Known) -> bool {
-        let is_labelled =
-            container.labels().into_iter().flatten().any(|(name, _)| name.starts_with("wardkeep."));
-        self.may_read(container) && is_labelled && container.id() != self.own_id
+        self.may_read(container) && container.is_labelled() && container.id() != self.own_id
     }
 
     /// Whether a new container has the same mounts, devices, rights and networks as `model`.
