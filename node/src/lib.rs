@@ -12,7 +12,7 @@
 //!
 //! # Features
 //!
-//! These are on by default. With `default-features = false`, a node has a third fewer dependencies.
+//! These are on by default. With `default-features = false`, a node has fewer dependencies.
 //!
 //! * `logs`: `telemetry::init` writes the log. Without it, set up a `tracing` subscriber of your own;
 //! * `otlp`: exports logs and traces over OTLP. Without it, calls only pass on the trace context that they

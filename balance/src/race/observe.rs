@@ -3,7 +3,7 @@
 //! A call that no member has begun still moves on: that is balancing.
 //!
 //! Each rule runs up to its last step. The same holds in `balance/src/admission/rules.rs` and
-//! `node/src/serving/pool/observed.rs`.
+//! `node/src/serving/pool/report.rs`.
 
 use super::{Decision, Outcome, Race};
 

@@ -4,7 +4,7 @@
 //! latest ones whether the ward is failing. [`baseline`] says whether it has become slow.
 //!
 //! `node/src/request/outcome.rs` counts each call. `steward/src/siblings.rs` is the rule that finds an outlier in these
-//! results. `node/src/serving/results.rs` applies it to copies, and `daemon/src/fleet/namesakes.rs` to wards.
+//! results. `node/src/serving/results.rs` applies it to copies, and `daemon/src/fleet/outliers.rs` to wards.
 
 pub(crate) mod baseline;
 

@@ -14,7 +14,6 @@ mod ward;
 use std::{collections::BTreeMap, time::Duration};
 
 use tokio::{sync::watch, task::JoinSet, time::Instant};
-use wardkeep_process::Source;
 use wardkeep_proto::v1::{self, DeployStage as Stage, node_message::Kind as Up};
 
 pub(crate) use self::release_command::ReleaseCommands;
