@@ -1,12 +1,11 @@
 //! Converts and checks a `[[ward]]`.
 
 use wardkeep_node::{DeployRules, Listen, ProcessWard, Program, Protocol, Recycle, Restart, Serve, Ward};
-use wardkeep_proto::endpoint::address;
 use wardkeep_server::{deploys::differences::CHANGES, wire};
 
 use super::{NOT_SIGNIFICANT, limits::access_rules, with};
 use crate::{
-    file::{self, GoodExit, MAX_OUTPUT, OutputEntry, Place, StopTo, WardEntry},
+    file::{GoodExit, MAX_OUTPUT, OutputEntry, Place, StopTo, WardEntry},
     protobuf::sources::ProtoFiles,
 };
 

@@ -412,7 +412,7 @@ impl Fleet {
     /// session.
     pub(crate) fn command(&mut self, node: &str, kind: command::Kind, cause: &Cause) -> Option<u64> {
         // Makes the decision part of the trace of the call that led to it.
-        let span = tracing::info_span!(target: "wardkeep::fleet::effects", "steward.decide", %node, reason = %wardkeep_proto::text::clean(&cause.reason));
+        let span = tracing::info_span!("steward.decide", %node, reason = %wardkeep_proto::text::clean(&cause.reason));
         if let Some(parent) = &cause.traceparent {
             trace::follow_parent(&span, parent);
         }
