@@ -366,6 +366,12 @@ impl Engine for ServiceEngine {
         Box::pin(async move { compose.plan_deploy(&old?, image).await })
     }
 
+    fn look_at_images(&self) -> BoxFuture<'static, ()> {
+        let compose = self.compose.clone();
+        // If the engine is away, each ward says so.
+        Box::pin(async move { _ = compose.look_at_images().await })
+    }
+
     fn start_candidate(&self, image: &str, command: &[String]) -> BoxFuture<'static, Result<String, String>> {
         let command = command.to_vec();
         let (compose, image, like) = (self.compose.clone(), image.to_owned(), self.model());

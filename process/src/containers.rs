@@ -36,6 +36,11 @@ pub trait Engine: fmt::Debug + Send + Sync + 'static {
         Box::pin(async { Err("its engine cannot deploy".to_owned()) })
     }
 
+    /// Brings [`Service::images`] up to date. Otherwise that follows the engine's events, which can be late.
+    fn look_at_images(&self) -> BoxFuture<'static, ()> {
+        Box::pin(async {})
+    }
+
     /// Starts a [candidate](Role::Candidate), and returns its ID. A `command` takes the place of that of the service.
     fn start_candidate(&self, image: &str, command: &[String]) -> BoxFuture<'static, Result<String, String>>;
 

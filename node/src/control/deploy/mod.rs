@@ -53,7 +53,7 @@ pub(crate) struct Part {
     /// Without the counts.
     report: v1::Trial,
     next_report: Duration,
-    reading: JoinSet<Result<(NodeConfig, Option<DeployPlan>), String>>,
+    reading: JoinSet<Result<(Option<NodeConfig>, Option<DeployPlan>), String>>,
     new: Option<Version>,
     /// Set when the copies are replaced.
     old: Option<Version>,

@@ -64,7 +64,16 @@ impl ControlLoop {
                             let file = read()?;
                             let plan =
                                 engine.map(|engine| Handle::current().block_on(engine.plan_deploy(image)));
-                            Ok((file, plan.transpose()?))
+                            Ok((Some(file), plan.transpose()?))
+                        });
+                    }
+                    // The earlier image may have been removed a moment ago. An undo that fails on that would reject the one that runs.
+                    None if part.order.undo
+                        && let Some(engine) = engine =>
+                    {
+                        part.reading.spawn(async move {
+                            engine.look_at_images().await;
+                            Ok((None, None))
                         });
                     }
                     None => self.prepare(part, None, None)?,
@@ -303,7 +312,7 @@ impl ControlLoop {
     pub(super) fn look_at_ward(&mut self, part: &mut Part) -> Result<(), String> {
         if let Some(read) = part.reading.try_join_next() {
             let (file, plan) = read.map_err(|error| error.to_string())??;
-            self.prepare(part, Some(file), plan)?;
+            self.prepare(part, file, plan)?;
         }
         if !part.order.undo && part.order.stage() != Stage::Back && part.report.reached {
             let host = &mut self.setup.host;
