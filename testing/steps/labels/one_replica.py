@@ -124,7 +124,8 @@ class Shop(Project):
         time.sleep(given.later)
         if self.has_wardkeep:
             wanted = {"web": 1, "worker": 1, "db": 1}
-            until(lambda: self.status()[0] == 0 and self.ready() == wanted, "a true status", 60 - given.later)
+            # The alarm about a crash lasts a minute from when it was noticed.
+            until(lambda: self.status()[0] == 0 and self.ready() == wanted, "a true status", 70 - given.later)
 
         orders = set(self.orders)
         until(lambda: orders <= set(self.sql("SELECT id FROM orders WHERE is_sent") or []), "all orders", 20)
