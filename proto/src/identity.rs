@@ -77,7 +77,7 @@ pub struct BadIdentity(String);
 /// assert_eq!(node.to_string(), "node/shop-1");
 /// assert_eq!(node.uri(), "spiffe://example.com/role/node/shop-1");
 /// assert_eq!(node.uri().parse(), Ok(node));
-/// # Ok::<_, crate::identity::BadIdentity>(())
+/// # Ok::<_, wardkeep_proto::identity::BadIdentity>(())
 /// ```
 #[derive(Clone, Debug, Eq)]
 pub struct Identity {
@@ -176,7 +176,7 @@ impl FromStr for Identity {
 /// assert!(web.matches(&Identity::new("example.com", Role::Client, "web-1")?));
 /// assert!(!web.matches(&Identity::new("example.com", Role::Viewer, "web-1")?));
 /// assert!("clients/*".parse::<Pattern>().is_err() && "client/*-1".parse::<Pattern>().is_err());
-/// # Ok::<_, crate::identity::BadIdentity>(())
+/// # Ok::<_, wardkeep_proto::identity::BadIdentity>(())
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pattern {

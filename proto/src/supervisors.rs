@@ -35,7 +35,7 @@ const AT_A_TIME: usize = 32;
 ///
 /// let supervisors = Supervisors::parse("http://a:7400,b:7400")?;
 /// assert_eq!(supervisors.all()[1], "http://b:7400");
-/// # Ok::<(), crate::Error>(())
+/// # Ok::<(), wardkeep_proto::Error>(())
 /// ```
 #[derive(Clone, Debug)]
 pub struct Supervisors {

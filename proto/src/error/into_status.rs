@@ -18,7 +18,7 @@
 ///     fn user_message(&self) -> String { "We do not have that book.".into() }
 /// }
 ///
-/// crate::into_status!(NoSuchBook);
+/// wardkeep_proto::into_status!(NoSuchBook);
 ///
 /// fn title(number: u32) -> Result<&'static str, NoSuchBook> {
 ///     if number == 1 { Ok("Emma") } else { Err(NoSuchBook(number)) }
@@ -30,13 +30,13 @@
 ///     Ok(Response::new(title.to_owned()))
 /// }
 /// # let status = tokio::runtime::Runtime::new().unwrap().block_on(get(Request::new(7))).unwrap_err();
-/// # let error = crate::Error::from_status(&status);
+/// # let error = wardkeep_proto::Error::from_status(&status);
 /// # assert_eq!((error.code(), error.reason()), (Code::NotFound, "NO_SUCH_BOOK"));
 /// ```
 ///
-/// The type must be defined in your own crate. Functions that return `Result<_, crate::Error>` do
+/// The type must be defined in your own crate. Functions that return `Result<_, wardkeep_proto::Error>` do
 /// not need this macro: there, `?` accepts any kind. In a handler, `?` also accepts a
-/// `crate::Error`.
+/// `wardkeep_proto::Error`.
 #[macro_export]
 macro_rules! into_status {
     ($($kind:ty),+ $(,)?) => {$(

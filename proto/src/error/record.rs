@@ -41,7 +41,7 @@ pub const LAYOUT_VERSION: u32 = 1;
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be converted into a wardkeep `Error`: it does not implement `Kind`",
     label = "this failure has no `Kind`: `.unexpected()?` passes it on as a bug, or implement `Kind` for it",
-    note = "`.unexpected()` comes with `use crate::ResultExt as _`"
+    note = "`.unexpected()` comes with `use wardkeep_proto::ResultExt as _`"
 )]
 pub trait Kind: StdError + Send + Sync + 'static {
     /// Who defines the reasons, as in `google.rpc.ErrorInfo.domain`: for example `library.example.com`.
