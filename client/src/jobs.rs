@@ -139,8 +139,8 @@ impl Job {
 ///
 /// ```no_run
 /// # use std::time::Duration;
-/// # async fn example(jobs: crate::Jobs) -> Result<(), wardkeep_proto::Error> {
-/// jobs.limit(crate::Queue::named("mail").tries(5).rate(100, Duration::from_secs(60))).await
+/// # async fn example(jobs: wardkeep_client::Jobs) -> Result<(), wardkeep_proto::Error> {
+/// jobs.limit(wardkeep_client::Queue::named("mail").tries(5).rate(100, Duration::from_secs(60))).await
 /// # }
 /// ```
 #[derive(Clone, Debug, PartialEq)]

@@ -192,7 +192,7 @@ async fn run(program: &Program, guard: &Arc<Guard>, pid: &OnceLock<i32>) -> Resu
 
 #[cfg(test)]
 mod tests {
-    use std::pin::pin;
+    use std::{ffi::OsString, pin::pin};
 
     use futures_util::FutureExt as _;
     use tokio::time::Instant;

@@ -278,7 +278,7 @@ impl WardContext {
     /// polled, the pulses stop, so the node still notices.
     ///
     /// ```
-    /// # use crate::WardContext;
+    /// # use wardkeep_node::WardContext;
     /// # async fn store(_: String) -> Result<(), wardkeep_proto::Error> { Ok(()) }
     /// use tokio::sync::mpsc::Receiver;
     ///
@@ -304,7 +304,7 @@ impl WardContext {
     /// Sleeps. The ward counts as pulsing meanwhile. Returns early if the context is cancelled.
     ///
     /// ```
-    /// # use {std::time::Duration, crate::WardContext};
+    /// # use {std::time::Duration, wardkeep_node::WardContext};
     /// # async fn sweep() -> Result<(), wardkeep_proto::Error> { Ok(()) }
     /// async fn upkeep(context: WardContext) -> Result<(), wardkeep_proto::Error> {
     ///     while !context.is_cancelled() {
@@ -324,7 +324,7 @@ impl WardContext {
     /// service wards each call is a unit of work already.
     ///
     /// ```
-    /// # use crate::WardContext;
+    /// # use wardkeep_node::WardContext;
     /// # async fn fetch() -> Result<(), wardkeep_proto::Error> { Ok(()) }
     /// async fn poll(context: WardContext) -> Result<(), wardkeep_proto::Error> {
     ///     while !context.is_cancelled() {

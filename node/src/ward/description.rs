@@ -337,7 +337,7 @@ macro_rules! common_settings {
             /// 30 s.
             ///
             /// ```
-            /// # fn example(api: crate::ServiceWard) {
+            /// # fn example(api: wardkeep_node::ServiceWard) {
             /// let api = api.after(["db", "migrate"]);
             /// # }
             /// ```
@@ -485,7 +485,7 @@ impl ServiceWard {
     /// On a node without TLS, only root and the node's own user may call a ward that has rules.
     ///
     /// ```
-    /// # fn example(orders: crate::ServiceWard) {
+    /// # fn example(orders: wardkeep_node::ServiceWard) {
     /// let orders = orders.allow(["client/web-*", "operator/*"]).allow_method("Refund", ["client/billing"]);
     /// # }
     /// ```
