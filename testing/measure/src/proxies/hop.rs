@@ -6,9 +6,9 @@ use bytes::Bytes;
 use tokio::{task::JoinSet, time::Instant};
 
 use super::{
-    Caller, Process, Result, Rig, addresses,
+    Caller, METHOD, Process, Result, Rig, addresses,
     server::Conduct,
-    way::{METHOD, Setup, Way},
+    way::{Setup, Way},
 };
 use crate::report::{Goal, Report, Row, Spread, Table};
 

@@ -27,6 +27,8 @@ use std::{
 pub use self::way::{Caller, Question, ask};
 use crate::report::Report;
 
+const METHOD: &str = "/test.Work/Do";
+
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 /// What the program that measures has to provide.

@@ -31,7 +31,7 @@ use tonic_prost::ProstCodec;
 use wardkeep_client::testing::Dice;
 use wardkeep_node::{Node, Ward};
 
-use super::{Caller, Process, Result, Rig, plain_http::wire, way::METHOD};
+use super::{Caller, METHOD, Process, Result, Rig, plain_http::wire};
 use crate::report;
 
 /// How a server behaves.

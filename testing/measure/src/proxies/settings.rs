@@ -6,11 +6,11 @@ use serde_json::json;
 use wardkeep_client::{HedgeDelay, ReplicationPolicy};
 
 use super::{
-    Process, Result, Rig,
+    METHOD, Process, Result, Rig,
     plain_http::{settings, wire},
     server::{node, node_command},
     up,
-    way::{ATTEMPTS, Caller, METHOD, SLOW_METHOD, Setup, Way, answering, client, direct},
+    way::{ATTEMPTS, Caller, SLOW_METHOD, Setup, Way, answering, client, direct},
 };
 
 impl Way {

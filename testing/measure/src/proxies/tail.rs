@@ -12,12 +12,12 @@ use tokio::{
 use wardkeep_client::testing::Dice;
 
 use super::{
-    Caller, Process, Result, Rig, addresses,
+    Caller, METHOD, Process, Result, Rig, addresses,
     cpu::{CpuTimes, CpuUse},
     server::{Conduct, python},
     trouble::{self, Trouble},
     up,
-    way::{DEADLINE, METHOD, SLOW_METHOD, Setup, Way},
+    way::{DEADLINE, SLOW_METHOD, Setup, Way},
 };
 use crate::report::{Goal, Report, Row, Spread, Table, number};
 

@@ -20,9 +20,9 @@ use tonic::Status;
 use wardkeep_client::{ReplicationPolicy, testing::Dice};
 
 use super::{
-    Caller, Result,
+    Caller, METHOD, Result,
     server::serve,
-    way::{METHOD, client, direct},
+    way::{client, direct},
 };
 
 /// The median time of a query, and the standard deviation of its logarithm.

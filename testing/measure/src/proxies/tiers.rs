@@ -12,9 +12,9 @@ use tokio::{
 use wardkeep_client::testing::Dice;
 
 use super::{
-    Caller, Process, Result, Rig, free_address,
+    Caller, METHOD, Process, Result, Rig, free_address,
     tier::{self, Client, Tier, order},
-    way::{DEADLINE, METHOD, Setup, Way, direct},
+    way::{DEADLINE, Setup, Way, direct},
 };
 use crate::report::{Goal, Report, Row, Spread, Table};
 

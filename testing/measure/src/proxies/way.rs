@@ -16,12 +16,11 @@ use tonic::{
 use tonic_prost::ProstCodec;
 use wardkeep_client::{Member, Replicated, ReplicationPolicy};
 
-use super::{Result, server::Conduct};
+use super::{METHOD, Result, server::Conduct};
 
 pub(super) const DEADLINE: Duration = Duration::from_secs(1);
 /// The most attempts of wardkeep's proxy by default. Each other proxy gets as many.
 pub(super) const ATTEMPTS: u32 = 4;
-pub(super) const METHOD: &str = "/test.Work/Do";
 pub(super) const SLOW_METHOD: &str = "/test.Work/Think";
 
 /// The path of a method, and the text of its request.

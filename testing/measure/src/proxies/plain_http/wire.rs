@@ -18,7 +18,7 @@ use tokio::{
 };
 use tonic::Status;
 
-use crate::proxies::{Caller, Result, way::METHOD};
+use crate::proxies::{Caller, METHOD, Result};
 
 const MAX_QUERY_BYTES: usize = 1_000;
 
