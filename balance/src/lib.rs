@@ -8,7 +8,11 @@
 //!
 //! This crate is an internal part of wardkeep and changes with it. Do not depend on it directly.
 #![forbid(unsafe_code)]
-#![allow(missing_docs, reason = "most items are public only for our own crates")]
+#![allow(
+    missing_docs,
+    rustdoc::private_intra_doc_links,
+    reason = "most items are public only for our own crates"
+)]
 
 pub mod admission;
 mod codes;

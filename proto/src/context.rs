@@ -335,7 +335,7 @@ pub fn observer() -> Option<Arc<dyn Observer>> {
 }
 
 /// Identifies an incoming call, whatever its attempt. `None` if it has no request ID, or one that other calls
-/// may share: calls made while serving a request carry the ID of that request, and need a [`CALL_ID`] of
+/// may share: calls made while serving a request carry the ID of that request, and need a [`CALL_ID`](crate::headers::CALL_ID) of
 /// their own.
 pub fn call_id(headers: &HeaderMap, context: &RequestContext) -> Option<Uuid> {
     if !context.identified {

@@ -1,4 +1,4 @@
-//! Asks a server whether it has a free worker, while it has requests. See [`Occupancy::check_after`](super::Occupancy::check_after).
+//! Asks a server whether it has a free worker, while it has requests. See [`Occupancy::check_after`](wardkeep_balance::load::Occupancy::check_after).
 
 use std::{future::pending, time::Duration};
 

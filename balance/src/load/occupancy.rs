@@ -155,7 +155,7 @@ impl Occupancy {
         self.check_after(now).is_some() && !std::mem::replace(&mut self.is_checking, true)
     }
 
-    /// The check that was `sent` at this time has ended: see [`is_answered`](super::check::is_answered).
+    /// The check that was `sent` at this time has ended: see `is_answered`.
     pub fn end_check(&mut self, sent: Duration, is_answered: bool) {
         self.is_checking = false;
         let overtaken = if is_answered { self.open_before(sent) } else { 0 };

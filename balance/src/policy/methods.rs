@@ -35,7 +35,7 @@ pub enum SentOnce {
     NotIdempotent,
     /// The client sends a stream of requests, which cannot be sent twice.
     ClientStreaming,
-    /// The policy is [`ReplicationPolicy::Single`](wardkeep_balance::policy::ReplicationPolicy::Single).
+    /// The policy is [`ReplicationPolicy::Single`].
     Policy,
     /// The members are too busy for copies.
     Saturated,

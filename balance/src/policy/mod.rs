@@ -27,7 +27,7 @@ use std::time::Duration;
 /// How many members a request is sent to, and when.
 ///
 /// This is the most that happens. A request that must not be repeated is sent once, whatever the policy, and
-/// fewer copies are sent while they would do harm (see [`HedgingLimits`](crate::policy::HedgingLimits)).
+/// fewer copies are sent while they would do harm (see [`HedgingLimits`]).
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum ReplicationPolicy {

@@ -46,6 +46,9 @@ enum Role {
     Candidate,
 }
 
+/// What the node's file says now, and what the engine would do. An undo has neither.
+type Prepared = (Option<NodeConfig>, Option<DeployPlan>);
+
 /// This node's part of one deploy.
 #[derive(Default)]
 pub(crate) struct Part {
@@ -53,7 +56,7 @@ pub(crate) struct Part {
     /// Without the counts.
     report: v1::Trial,
     next_report: Duration,
-    reading: JoinSet<Result<(Option<NodeConfig>, Option<DeployPlan>), String>>,
+    reading: JoinSet<Result<Prepared, String>>,
     new: Option<Version>,
     /// Set when the copies are replaced.
     old: Option<Version>,
