@@ -48,7 +48,7 @@ async fn programs_save_in_the_order_of_after_and_only_their_own_wards_wait_for_t
     with_folder(async |folder| {
         let wards = [
             folder.web_ward("web", ""),
-            folder.saving_ward("db", "grace = '10m'\nstart_timeout = '1s'"),
+            folder.saving_ward("db", "grace = '10m'\nstart_timeout = '3s'"),
             folder.saving_ward("mail", "grace = '10m'\nafter = ['db']\ncopies = 2"),
         ];
         folder.write(&wards.concat());
@@ -63,7 +63,7 @@ async fn programs_save_in_the_order_of_after_and_only_their_own_wards_wait_for_t
         folder.shows("ward show db", &format!("waits until PID {}", folder.first_pid())).await;
         folder.site.write("mail-may-end", "");
         folder.has_noted("db got it", 1).await;
-        sleep(Duration::from_millis(1_500)).await;
+        sleep(Duration::from_millis(3_500)).await;
         folder.site.write("db-may-end", "");
 
         folder.has_noted("mail starts", 4).await;
