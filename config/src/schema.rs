@@ -1,4 +1,5 @@
 //! JSON Schemas of the configuration files, for editors. The doc comments of the keys are their descriptions.
+//! `x-change` says what `config apply` does with a key.
 
 use clap::ValueEnum;
 use schemars::{JsonSchema, Schema, generate::SchemaSettings, transform::RecursiveTransform};

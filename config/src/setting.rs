@@ -167,6 +167,8 @@ macro_rules! settings {
 
         $(
             #[derive(clap::Args, Clone, Debug, Default)]
+            // A group would show in usage lines as if one of its flags were required.
+            #[group(skip)]
             $(#[$($of_flags)*])*
             pub struct $Flags {
                 $($(#[doc = $doc])* #[arg $arg] pub $flag: $FlagType,)*

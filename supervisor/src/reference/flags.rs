@@ -72,7 +72,7 @@ fn name(arg: &Arg) -> String {
     let mut words = Vec::new();
     words.extend(arg.get_short().map(|short| format!("-{short},")));
     words.extend(arg.get_long().map(|long| format!("--{long}")));
-    if arg.get_action().takes_values() {
+    if arg.get_action().takes_values() && arg.get_num_args().is_none_or(|count| count.takes_values()) {
         words.extend(arg.get_value_names().into_iter().flatten().map(|name| format!("<{name}>")));
     }
     code(words.join(" ").trim_end_matches(','))
