@@ -10,7 +10,7 @@ use wardkeep_node::Program;
 
 use crate::{
     value_schemas,
-    values::{command, duration},
+    values::{DurationText, command},
 };
 
 /// An item of `env_file`.
@@ -65,12 +65,10 @@ pub(crate) struct ProbeEntry {
     /// With `http`: whether redirects are followed.
     follow_redirects: bool,
     /// The time between two checks. Default: `"1s"`.
-    #[serde(with = "duration")]
-    #[schemars(schema_with = "value_schemas::duration")]
+    #[serde(with = "DurationText")]
     interval: Option<Duration>,
     /// How long a check may take. Default: `"2s"`; with `address`, `"500ms"`.
-    #[serde(with = "duration")]
-    #[schemars(schema_with = "value_schemas::duration")]
+    #[serde(with = "DurationText")]
     timeout: Option<Duration>,
 }
 

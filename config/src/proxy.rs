@@ -11,7 +11,7 @@ use wardkeep_proto::{patterns, protocol::http::check_paths};
 use crate::setting::settings;
 
 pub use super::values::{Protocol, parse_workers};
-use crate::{convert::with, value_schemas, values::duration};
+use crate::{convert::with, value_schemas, values::DurationText};
 
 /// Default address of a proxy.
 pub const PROXY_ADDRESS: &str = "127.0.0.1:7600";
@@ -25,25 +25,21 @@ settings! {
     #[serde(deny_unknown_fields, default)]
     pub struct ProxyFile {
         /// How long a request may wait for one of `workers`. Default: `"30s"`.
-        #[serde(with = "duration")]
-        #[schemars(schema_with = "value_schemas::duration")]
+        #[serde(with = "DurationText")]
         pub max_wait: Option<Duration>;
         /// Whether the health of members is checked. Default: `true`.
         pub health_checks: Option<bool>;
         /// The time until the next attempt. Default: it adapts; with more than 2 `attempts`, the 95th percentile;
         /// for tied, `"2ms"`.
-        #[serde(with = "duration")]
-        #[schemars(schema_with = "value_schemas::duration")]
+        #[serde(with = "DurationText")]
         delay: Option<Duration>;
         /// For a quorum: how many replies have to be equal. Default: more than half.
         equal: Option<u32>;
         /// The deadline of calls that have none.
-        #[serde(with = "duration")]
-        #[schemars(schema_with = "value_schemas::duration")]
+        #[serde(with = "DurationText")]
         pub default_deadline: Option<Duration>;
         /// How long calls may take to finish at a shutdown or an upgrade. Default: `"30s"`. A shutdown with `--docker` gives writes 7s, and the rest 500ms.
-        #[serde(with = "duration")]
-        #[schemars(schema_with = "value_schemas::duration")]
+        #[serde(with = "DurationText")]
         pub grace: Option<Duration>;
         /// Settings of single methods.
         method: Vec<MethodEntry>;
@@ -264,8 +260,7 @@ struct MethodEntry {
     /// not inherit the last three. Default: as for the proxy.
     attempts: Option<u32>,
     /// The time until the next attempt. Default: as for the proxy.
-    #[serde(default, with = "duration")]
-    #[schemars(schema_with = "value_schemas::duration")]
+    #[serde(default, with = "DurationText")]
     delay: Option<Duration>,
     /// For a quorum: how many replies have to be equal. Default: as for the proxy.
     equal: Option<u32>,

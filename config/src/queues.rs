@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use wardkeep_proto::v1::{ChangeQueueRequest, JobRate};
 use wardkeep_server::wire::to_duration;
 
-use crate::{value_schemas, values::duration};
+use crate::values::DurationText;
 
 /// How many jobs of a queue run at the same time by default.
 pub const CONCURRENCY: u32 = 64;
@@ -41,12 +41,10 @@ pub struct QueueEntry {
     /// How often a job may fail before it is dead. Default: `25`.
     tries: Option<u32>,
     /// How long one try may take. Default: no limit.
-    #[serde(default, with = "duration")]
-    #[schemars(schema_with = "value_schemas::duration")]
+    #[serde(default, with = "DurationText")]
     try_timeout: Option<Duration>,
     /// How long a job is kept after its end. Dead jobs are kept for at least 30 days. Default: `"1d"`.
-    #[serde(default, with = "duration")]
-    #[schemars(schema_with = "value_schemas::duration")]
+    #[serde(default, with = "DurationText")]
     keep: Option<Duration>,
 }
 

@@ -22,10 +22,6 @@ pub(super) fn bytes(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": ["string", "number"], "minimum": 0, "examples": ["256MiB"] })
 }
 
-pub(super) fn duration(_: &mut SchemaGenerator) -> Schema {
-    json_schema!({ "type": "string", "examples": ["500ms", "30s"] })
-}
-
 pub(super) fn any(_: &mut SchemaGenerator) -> Schema {
     json_schema!({})
 }

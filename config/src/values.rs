@@ -1,10 +1,10 @@
 //! Values that people write in more than one way. What is clear is accepted; otherwise the error has the right form.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use clap::ValueEnum;
 use schemars::JsonSchema;
-use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use toml::Value;
 
 /// What a service speaks.
@@ -124,22 +124,22 @@ pub(super) fn workers<'de, D: Deserializer<'de>>(
 }
 
 /// A duration as `config apply` shows it.
-pub(crate) fn shown(time: std::time::Duration) -> String {
+pub(crate) fn shown(time: Duration) -> String {
     humantime::format_duration(time).to_string()
 }
 
-/// Durations as text, such as `"500ms"`.
-pub(crate) mod duration {
-    use std::time::Duration;
+// A duration as text, such as `"500ms"`. For `#[serde(with)]`, which also gives the key its schema.
+#[derive(JsonSchema)]
+#[schemars(inline, extend("examples" = ["500ms", "30s"]))]
+pub(crate) struct DurationText(#[expect(dead_code, reason = "it is the type in the schema")] String);
 
-    use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
-
+impl DurationText {
     pub(crate) fn serialize<S: Serializer>(
         duration: &(impl Copy + Into<Option<Duration>>),
         serializer: S,
     ) -> Result<S::Ok, S::Error> {
         let duration: Option<Duration> = (*duration).into();
-        duration.map(|duration| humantime::format_duration(duration).to_string()).serialize(serializer)
+        duration.map(shown).serialize(serializer)
     }
 
     pub(crate) fn deserialize<'de, D: Deserializer<'de>, T: From<Duration>>(

@@ -78,17 +78,21 @@ pub struct Program {
     #[doc(hidden)]
     pub max_wait: Option<Duration>,
     /// `None`: if it has one copy.
-    pub(crate) stop_first: Option<bool>,
+    #[doc(hidden)]
+    pub stop_first: Option<bool>,
     #[doc(hidden)]
     pub has_open_port: bool,
+    /// Takes the place of its reflection.
     #[doc(hidden)]
     pub describe: Option<std::sync::Arc<dyn Describe>>,
     #[doc(hidden)]
     pub protocol: Protocol,
+    /// Its copies are containers of this engine, and its command is not run.
     #[doc(hidden)]
     pub engine: Option<std::sync::Arc<dyn Engine>>,
-    /// `None`: only if it runs as the node's user.
-    uses_proxy: Option<bool>,
+    /// Whether it gets an address for its own calls, in `WARDKEEP_PROXY`. `None`: only if it runs as the node's user.
+    #[doc(hidden)]
+    pub uses_proxy: Option<bool>,
 }
 
 /// Signals that do not end a program by default.
@@ -390,23 +394,6 @@ impl Program {
     #[must_use]
     pub fn captures(mut self, bytes: usize) -> Self {
         self.captures = bytes;
-        self
-    }
-
-    /// Sets whether `wardkeep serve node` gives the program an address for its own calls, in `WARDKEEP_PROXY`. By default it
-    /// does, unless the program runs as another [user](Self::user) than the node.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn uses_proxy(mut self, uses_proxy: bool) -> Self {
-        self.uses_proxy = Some(uses_proxy);
-        self
-    }
-
-    /// Takes the descriptors of a program that serves from here, and not from its reflection.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn described_by(mut self, source: impl Describe) -> Self {
-        self.describe = Some(std::sync::Arc::new(source));
         self
     }
 

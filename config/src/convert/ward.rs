@@ -32,9 +32,7 @@ impl WardEntry {
     /// Fails with one line if there is no program, or a value is invalid.
     pub fn ward(&self) -> Result<Ward, String> {
         let mut program = self.program()?;
-        if self.notify {
-            program = program.notifies();
-        }
+        program.notify = self.notify;
         let program = self.settings(program).map_err(|what| format!("ward {}: {what}", self.name))?;
         let mut ward = Ward::process(self.name.as_str(), program).restart(self.restart);
         if self.significant {
@@ -115,8 +113,8 @@ impl WardEntry {
     /// Applies the settings for memory, stopping, exit statuses, output and probes.
     fn settings(&self, mut program: Program) -> Result<Program, String> {
         let wrong = |error: wardkeep_proto::Error| error.what().to_owned();
-        program = with(program, self.max_memory, Program::max_memory);
-        program = with(program, self.proxy, Program::uses_proxy);
+        program.max_memory = self.max_memory;
+        program.uses_proxy = self.proxy;
         if let Some(signal) = &self.stop_signal {
             program = program.stop_signal(signal).map_err(wrong)?;
         }
@@ -126,9 +124,7 @@ impl WardEntry {
                 GoodExit::Signal(name) => program.succeeds_on(name).map_err(wrong)?,
             };
         }
-        if matches!(self.stop_to, StopTo::Program) {
-            program = program.stops_its_children();
-        }
+        program.stops_children = matches!(self.stop_to, StopTo::Program);
         let (OutputEntry { lines, bytes, disk }, (most_lines, most_bytes)) = (self.output, MAX_OUTPUT);
         if lines > most_lines || bytes > most_bytes {
             return Err(format!("output is kept in memory: {most_lines} lines, {most_bytes} bytes at most"));
@@ -137,36 +133,30 @@ impl WardEntry {
         if let Some(probe) = &self.probe {
             program = probe.add_to(program, self.is_http())?;
         }
-        program = match (self.is_http(), self.serve.as_ref().is_some_and(|serve| serve.http2)) {
-            (true, true) => program.speaks(Protocol::Http2),
-            (true, false) => program.speaks(Protocol::Http1),
+        program.protocol = match (self.is_http(), self.serve.as_ref().is_some_and(|serve| serve.http2)) {
+            (true, true) => Protocol::Http2,
+            (true, false) => Protocol::Http1,
             (false, true) => return Err("serve has `http2`, which needs protocol = \"http\"".to_owned()),
-            (false, false) if self.is_only_watched() || self.is_background() => {
-                program.speaks(Protocol::None)
-            }
-            (false, false) => program,
+            (false, false) if self.is_only_watched() || self.is_background() => Protocol::None,
+            (false, false) => Protocol::Grpc,
         };
-        program = with(program, self.serve.as_ref().and_then(|serve| serve.workers), Program::workers);
-        program = with(program, self.serve.as_ref().and_then(|serve| serve.max_wait), Program::max_wait);
-        program = match self.serve.as_ref().and_then(|serve| serve.stop_first) {
-            Some(true) => program.stop_first(),
-            Some(false) => program.start_first(),
-            None => program,
-        };
-        if self.serve.as_ref().is_some_and(|serve| serve.open_port) {
-            program = program.open_port();
-        }
-        program = with(program, self.engine.clone(), Program::in_containers);
-        if let Some(serve) = self.serve.as_ref().filter(|serve| !serve.proto.is_empty()) {
-            if serve.descriptors.is_some() {
-                return Err("serve has `proto` and `descriptors`; use one of the two".to_owned());
+        program.engine = self.engine.clone();
+
+        if let Some(serve) = &self.serve {
+            program.workers = serve.workers.map(|workers| workers.get().into());
+            program.max_wait = serve.max_wait;
+            program.stop_first = serve.stop_first;
+            program.has_open_port = serve.open_port;
+            if !serve.proto.is_empty() {
+                if serve.descriptors.is_some() {
+                    return Err("serve has `proto` and `descriptors`; use one of the two".to_owned());
+                }
+                let files = ProtoFiles { files: serve.proto.clone(), import_paths: serve.proto_path.clone() };
+                program.describe = Some(std::sync::Arc::new(files));
             }
-            program = program.described_by(ProtoFiles {
-                files: serve.proto.clone(),
-                import_paths: serve.proto_path.clone(),
-            });
         }
-        Ok(with(program, self.serve()?, Program::serves))
+        program.serve = self.serve()?;
+        Ok(program)
     }
 
     fn serve(&self) -> Result<Option<Serve>, String> {

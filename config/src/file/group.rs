@@ -8,8 +8,7 @@ use wardkeep_steward::{AutoShutdown, Escalate, GroupSpec, Restart, Strategy};
 
 use crate::{
     setting::settings,
-    value_schemas,
-    values::{duration, shown},
+    values::{DurationText, shown},
 };
 
 settings! {
@@ -26,20 +25,16 @@ settings! {
         /// Most restarts in `period`. After more, the steward gives up on the group for a while. Default: `5`.
         pub(crate) intensity: Option<u32> = defaults().intensity => Live;
         /// The time in which restarts are counted. Default: `"30s"`.
-        #[serde(default, with = "duration")]
-        #[schemars(schema_with = "value_schemas::duration")]
+        #[serde(default, with = "DurationText")]
         pub(crate) period: Option<Duration> = shown(defaults().period) => Live;
         /// The pause before the second restart in a row. Default: `"200ms"`.
-        #[serde(default, with = "duration")]
-        #[schemars(schema_with = "value_schemas::duration")]
+        #[serde(default, with = "DurationText")]
         pub(crate) backoff_first: Option<Duration> = shown(defaults().backoff.first) => Live;
         /// The longest pause before a restart. Default: `"30s"`.
-        #[serde(default, with = "duration")]
-        #[schemars(schema_with = "value_schemas::duration")]
+        #[serde(default, with = "DurationText")]
         pub(crate) backoff_max: Option<Duration> = shown(defaults().backoff.max) => Live;
         /// After this time without a failure, the pauses start again from the shortest. Default: `"1m"`.
-        #[serde(default, with = "duration")]
-        #[schemars(schema_with = "value_schemas::duration")]
+        #[serde(default, with = "DurationText")]
         pub(crate) backoff_reset: Option<Duration> = shown(defaults().backoff.reset) => Live;
         /// The group that this one is a member of.
         pub(crate) parent: Option<String> => Live;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     setting::settings,
     value_schemas,
-    values::{bytes, duration},
+    values::{DurationText, bytes},
 };
 
 settings! {
@@ -40,12 +40,10 @@ pub struct RateEntry {
     #[schemars(schema_with = "value_schemas::bytes")]
     pub(crate) bytes: Option<u64>,
     /// Most time that handlers work in the period.
-    #[serde(default, with = "duration")]
-    #[schemars(schema_with = "value_schemas::duration")]
+    #[serde(default, with = "DurationText")]
     pub(crate) work: Option<Duration>,
     /// The period. Default: `"1s"`.
-    #[serde(default, with = "duration")]
-    #[schemars(schema_with = "value_schemas::duration")]
+    #[serde(default, with = "DurationText")]
     pub(crate) per: Option<Duration>,
 }
 

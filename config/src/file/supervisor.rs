@@ -15,7 +15,7 @@ use crate::{
     schedules::ScheduleEntry,
     setting::settings,
     value_schemas,
-    values::{bytes, command, duration, listen, shown, texts},
+    values::{DurationText, bytes, command, listen, shown, texts},
 };
 
 /// Shortest `memory_window`. Nodes measure the memory of programs every two seconds, so a shorter window
@@ -30,39 +30,31 @@ settings! {
         /// For `up`: the name of the project. A machine can join only if it has the same name or the same file. Default: the name of its folder.
         pub project: Option<String> => Refused;
         /// How long the lease of the leader lasts, from 1s to 10m. Default: `"3s"`.
-        #[serde(with = "duration")]
-        #[schemars(schema_with = "value_schemas::duration")]
+        #[serde(with = "DurationText")]
         pub lease: Option<Duration> = shown(LEASE) => Refused;
         /// How often nodes report. Default: `"500ms"`.
-        #[serde(with = "duration")]
-        #[schemars(schema_with = "value_schemas::duration")]
+        #[serde(with = "DurationText")]
         pub pulse_interval: Option<Duration> = shown(Config::default().pulse_interval) => Refused;
         /// After this much silence, a node counts as unreachable. That of `up` has `relaunch_after`. At least twice
         /// `pulse_interval`. Default: `"2s 500ms"`.
-        #[serde(with = "duration")]
-        #[schemars(schema_with = "value_schemas::duration")]
+        #[serde(with = "DurationText")]
         pub silence_ceiling: Option<Duration> = shown(Config::default().silence_ceiling) => Live;
         /// Silence after which an unreachable node is launched again. Default: `"15s"`.
-        #[serde(with = "duration")]
-        #[schemars(schema_with = "value_schemas::duration")]
+        #[serde(with = "DurationText")]
         pub relaunch_after: Option<Duration> = shown(Config::default().relaunch_after) => Live;
         /// How long a launched node may take to connect before it is launched again. Default: `"60s"`.
-        #[serde(with = "duration")]
-        #[schemars(schema_with = "value_schemas::duration")]
+        #[serde(with = "DurationText")]
         pub attend_timeout: Option<Duration> = shown(Config::default().attend_timeout) => Live;
         /// How long nodes that shut down cleanly are still shown. Default: `"1h"`.
-        #[serde(with = "duration")]
-        #[schemars(schema_with = "value_schemas::duration")]
+        #[serde(with = "DurationText")]
         pub forget_left_after: Option<Duration> = shown(Config::default().forget_left_after) => Live;
         /// How long a node waits without a connection to its supervisor before it supervises its own wards.
         /// Default: `"2s"`.
-        #[serde(with = "duration")]
-        #[schemars(schema_with = "value_schemas::duration")]
+        #[serde(with = "DurationText")]
         pub mandate_grace: Option<Duration> = shown(MANDATE_GRACE) => ForNewSessions;
         /// How long the memory of a program or node must grow steadily before `wardkeep status` reports it. At
         /// least 12s. Default: `"2m"`.
-        #[serde(with = "duration")]
-        #[schemars(schema_with = "value_schemas::duration")]
+        #[serde(with = "DurationText")]
         pub memory_window: Option<Duration> = shown(MEMORY_WINDOW) => Live;
         /// All nodes refuse a request that was in progress when this many processes died. 0: never. Default: `2`.
         pub block_after_deaths: Option<usize> = BLOCK_AFTER_DEATHS => Live;
@@ -158,16 +150,13 @@ pub struct NotifyEntry {
     #[schemars(schema_with = "value_schemas::command")]
     pub command: Vec<String>,
     /// How long a problem must last to count, and how long it must be gone to have ended. Default: `"10s"`.
-    #[serde(with = "duration")]
-    #[schemars(schema_with = "value_schemas::duration")]
+    #[serde(with = "DurationText")]
     pub after: Duration,
     /// The shortest time between two runs. What happens meanwhile comes in one message. Default: `"1m"`.
-    #[serde(with = "duration")]
-    #[schemars(schema_with = "value_schemas::duration")]
+    #[serde(with = "DurationText")]
     pub pause: Duration,
     /// After this time, the program is killed. Default: `"30s"`.
-    #[serde(with = "duration")]
-    #[schemars(schema_with = "value_schemas::duration")]
+    #[serde(with = "DurationText")]
     pub timeout: Duration,
 }
 
@@ -183,8 +172,7 @@ impl Default for NotifyEntry {
 #[serde(deny_unknown_fields, default)]
 pub struct HistoryEntry {
     /// Entries that are older are removed. Default: `"30d"`.
-    #[serde(with = "duration")]
-    #[schemars(schema_with = "value_schemas::duration")]
+    #[serde(with = "DurationText")]
     pub(crate) max_age: Duration,
     /// The maximum size, at least 1 MiB. Beyond it, the oldest entries are removed. Default: `"256MiB"`.
     #[serde(deserialize_with = "bytes")]
@@ -217,8 +205,7 @@ pub struct LaunchEntry {
     /// The socket of the container engine. Default: `"/var/run/docker.sock"`.
     pub(crate) socket: Option<PathBuf>,
     /// How long the command or the engine may take. Default: `"30s"`.
-    #[serde(default, with = "duration")]
-    #[schemars(schema_with = "value_schemas::duration")]
+    #[serde(default, with = "DurationText")]
     pub(crate) timeout: Option<Duration>,
     /// Variables for `launch` or `command`, in addition to the supervisor's own.
     #[serde(default, deserialize_with = "texts")]

@@ -13,7 +13,7 @@ use crate::{
     program::{EnvFileEntry, ProbeEntry, env_files},
     setting::settings,
     value_schemas,
-    values::{Protocol, bytes, command, duration, list, patterns, shown, text, texts},
+    values::{DurationText, Protocol, bytes, command, list, patterns, shown, text, texts},
 };
 
 settings! {
@@ -62,8 +62,7 @@ settings! {
         /// When a healthy copy is replaced. Needs `serve`. Default: never.
         pub(crate) recycle: Option<RecycleEntry> => Restarts;
         /// A call that is sent again within this time runs only once. Needs `serve`.
-        #[serde(default, with = "duration")]
-        #[schemars(schema_with = "value_schemas::duration")]
+        #[serde(default, with = "DurationText")]
         pub(crate) dedupe: Option<Duration> => Refused;
         /// Who may call it, such as `client/web-*`. Needs `serve`. Default: operators.
         pub(crate) allow: Option<Vec<String>> => Refused;
@@ -71,8 +70,7 @@ settings! {
         #[serde(default)]
         pub(crate) allow_method: BTreeMap<String, Vec<String>> => Refused;
         /// The program is restarted if a call takes longer. Needs `serve`.
-        #[serde(default, with = "duration")]
-        #[schemars(schema_with = "value_schemas::duration")]
+        #[serde(default, with = "DurationText")]
         pub(crate) stall_timeout: Option<Duration> => Restarts;
         /// The signal that stops it, such as `"SIGINT"`. Default: `"SIGTERM"`.
         pub(crate) stop_signal: Option<String> = "SIGTERM" => Restarts;
@@ -93,16 +91,13 @@ settings! {
         pub(crate) restart: Restart => Live;
         /// The longest time without a sign of life. Default: none; with a probe, three times the sum of its
         /// `interval` and `timeout`.
-        #[serde(default, with = "duration")]
-        #[schemars(schema_with = "value_schemas::duration")]
+        #[serde(default, with = "DurationText")]
         pub(crate) pulse_timeout: Option<Duration> => RestartsCopiesAndNotifying;
         /// The longest time from its start until it is ready.
-        #[serde(default, with = "duration")]
-        #[schemars(schema_with = "value_schemas::duration")]
+        #[serde(default, with = "DurationText")]
         pub(crate) start_timeout: Option<Duration> => RestartsCopies;
         /// How long it may take to stop before it is killed. Default: `"5s"`.
-        #[serde(default, with = "duration")]
-        #[schemars(schema_with = "value_schemas::duration")]
+        #[serde(default, with = "DurationText")]
         pub(crate) grace: Option<Duration> = shown(WardSpec::new("").grace) => RestartsCopies;
         /// It does not start with the node. An operator starts it.
         #[serde(default)]
@@ -159,8 +154,7 @@ settings! {
         #[schemars(schema_with = "value_schemas::list")]
         pub(crate) accept_changes: Vec<String> => Live, label(list);
         /// For HTTP: how long after a deploy one old copy still serves its assets with a hash in their names. Default: `"30s"`.
-        #[serde(default, with = "duration")]
-        #[schemars(schema_with = "value_schemas::duration")]
+        #[serde(default, with = "DurationText")]
         pub(crate) keep_old_assets: Option<Duration> = shown(DeployRules::default().keep_old_assets) => Live, label(duration);
         /// A command that each deploy runs once, before the new release starts, such as a migration. It has the `dir`,
         /// the variables and the user of the new release. Needs `serve`.
@@ -168,8 +162,7 @@ settings! {
         #[schemars(schema_with = "value_schemas::command")]
         pub(crate) release_command: Option<Vec<String>> => Live, label(command);
         /// How long the `release_command` may take. Default: `"10m"`.
-        #[serde(default, with = "duration")]
-        #[schemars(schema_with = "value_schemas::duration")]
+        #[serde(default, with = "DurationText")]
         pub(crate) release_timeout: Option<Duration> = shown(DeployRules::default().release_timeout) => Live, label(duration);
         /// The service whose release it is a part of. It is then deployed and undone with that service.
         pub(crate) release_with: Option<String> => Restarts, label(name);
@@ -234,8 +227,7 @@ settings! {
         #[serde(deserialize_with = "crate::values::workers")]
         pub(crate) workers: Option<std::num::NonZeroU16>, label(workers);
         /// How long a request may wait in the queue. Default: `"30s"`; with `concurrency`, no limit.
-        #[serde(with = "duration")]
-        #[schemars(schema_with = "value_schemas::duration")]
+        #[serde(with = "DurationText")]
         pub(crate) max_wait: Option<Duration>;
     }
 }
@@ -270,8 +262,7 @@ pub(crate) struct RecycleEntry {
     /// After so many calls.
     pub(crate) calls: Option<u64>,
     /// After this time.
-    #[serde(with = "duration")]
-    #[schemars(schema_with = "value_schemas::duration")]
+    #[serde(with = "DurationText")]
     pub(crate) age: Option<Duration>,
 }
 

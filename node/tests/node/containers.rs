@@ -85,8 +85,9 @@ async fn until_copies(node: &NodeHandle, are: impl Fn(&Copies) -> bool) {
 async fn containers_are_healed_unless_they_were_stopped_or_the_fault_is_elsewhere() {
     let engine = Arc::new(Fake::default());
     engine.edit(|service| service.containers = ["a", "b", "c"].map(running).into());
-    let program =
-        Program::new("db").serves(Serve::default()).speaks(Protocol::None).in_containers(engine.clone());
+    let mut program = Program::new("db").serves(Serve::default());
+    program.protocol = Protocol::None;
+    program.engine = Some(engine.clone());
     let node = Node::builder("main").ward(Ward::process("db", program)).bind("127.0.0.1:0").await.unwrap();
     let handle = node.handle();
     let test = async {
@@ -133,7 +134,8 @@ async fn with_container_at(address: SocketAddr, test: impl AsyncFnOnce(&LocalNod
     let engine = Arc::new(Fake::default());
     engine.edit(|service| service.containers = vec![Container { address: Some(address), ..running("old") }]);
     let serve = Serve { services: vec!["wardkeep.v1.Operator".to_owned()], ..Serve::default() };
-    let program = Program::new("web").serves(serve).in_containers(engine.clone());
+    let mut program = Program::new("web").serves(serve);
+    program.engine = Some(engine.clone());
     with(hosting(Ward::process("web", program)), async |node| {
         until_copies(&node.handle, |it| it.ready == 1).await;
         call(node).await;

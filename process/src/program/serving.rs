@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Program;
-use crate::{Listen, Protocol, Serve, containers::Engine};
+use crate::{Listen, Protocol, Serve};
 
 impl Program {
     /// The program serves gRPC, and gets its calls through the node, like a service ward. It is
@@ -62,22 +62,6 @@ impl Program {
     #[must_use]
     pub fn max_wait(mut self, max_wait: Duration) -> Self {
         self.max_wait = Some(max_wait);
-        self
-    }
-
-    /// Sets what a program that [serves](Self::serves) speaks.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn speaks(mut self, protocol: Protocol) -> Self {
-        self.protocol = protocol;
-        self
-    }
-
-    /// The copies of a program that [serves](Self::serves) are containers of this engine. Its command is not run.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn in_containers(mut self, engine: std::sync::Arc<dyn Engine>) -> Self {
-        self.engine = Some(engine);
         self
     }
 

@@ -159,15 +159,20 @@ async fn up(day: &Day, stage: &Stage) -> Result<Outcome> {
     let _exits = JoinSet::from_iter(
         copies.iter().enumerate().map(|(copy, it)| engine.clone().follow(copy, it.clone())),
     );
-    let mut program = Program::new("app").serves(Serve::default()).in_containers(engine.clone());
+    let mut program = Program::new("app").serves(Serve::default());
+    program.engine = Some(engine.clone());
     if let Some(workers) = day.declared_workers() {
         program = program.workers(u16::try_from(workers)?.try_into()?);
     }
-    let (program, keys) = match day.servers.protocol {
+    let keys = match day.servers.protocol {
         Protocol::Http => {
-            (program.speaks(wardkeep_node::Protocol::Http1), "protocol = 'http'\nservices = ['app']")
+            program.protocol = wardkeep_node::Protocol::Http1;
+            "protocol = 'http'\nservices = ['app']"
         }
-        Protocol::Grpc => (program.described_by(WorkProto), ""),
+        Protocol::Grpc => {
+            program.describe = Some(Arc::new(WorkProto));
+            ""
+        }
     };
     let node = Node::builder("main")
         .without_processes()
