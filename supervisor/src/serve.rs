@@ -68,6 +68,12 @@ pub enum ServeError {
     Failed(Error),
 }
 
+impl From<String> for ServeError {
+    fn from(line: String) -> Self {
+        Self::Usage(line)
+    }
+}
+
 impl From<Error> for ServeError {
     fn from(error: Error) -> Self {
         // These codes mean that the operator must change an argument, such as the address or the node's name.
@@ -153,7 +159,7 @@ pub fn supervisor(args: ServeSupervisor, log_args: &LogArgs) -> LocalBoxFuture<'
     Box::pin(async move {
         let given = [args.keys.given(), args.store.given()].concat();
         let (mut file, configuration) = match &args.config {
-            Some(path) => config::supervisor(path, &given).map_err(ServeError::Usage)?,
+            Some(path) => config::supervisor(path, &given)?,
             None => Default::default(),
         };
         if args.check {
@@ -297,7 +303,7 @@ fn absolute(path: &Path) -> PathBuf {
 /// # Errors
 /// See [`ServeError`].
 pub fn engine_guard() -> LocalBoxFuture<'static, Result<(), ServeError>> {
-    Box::pin(async { wardkeep_containers::guard::serve().await.map_err(ServeError::Usage)? })
+    Box::pin(async { wardkeep_containers::guard::serve().await? })
 }
 
 /// Runs a node until SIGTERM or Ctrl-C.
@@ -320,8 +326,7 @@ pub fn node(args: ServeNode, log_args: &LogArgs) -> LocalBoxFuture<'_, Result<()
         };
         let (mut file, configuration) = match &args.config {
             Some(path) => upgrade::text_at_start(path)
-                .and_then(|text| config::node_named(path, &text, &given, &name_of))
-                .map_err(ServeError::Usage)?,
+                .and_then(|text| config::node_named(path, &text, &given, &name_of))?,
             None => Default::default(),
         };
         args.keys.add_to(&mut file);
@@ -349,7 +354,7 @@ pub fn node(args: ServeNode, log_args: &LogArgs) -> LocalBoxFuture<'_, Result<()
             .or(file.supervisor.clone())
             .or(joined)
             .map(|text| addresses(&text, tls.is_some()));
-        let supervisors = supervisors.transpose().map_err(|wrong| ServeError::Usage(wrong.message))?;
+        let supervisors = supervisors.transpose().map_err(|wrong| wrong.message)?;
         let mut builder =
             node_builder(&name, &file, supervisors.clone(), tls.clone()).restartable().check_flag("--check");
         if let Some(path) = args.config {
@@ -435,13 +440,7 @@ pub fn proxy(
 ) -> LocalBoxFuture<'_, Result<(), ServeError>> {
     // Boxed so that this code is compiled here, and not once more in each crate that calls it.
     Box::pin(async move {
-        let mut file: ProxyFile = args
-            .config
-            .as_deref()
-            .map(config::read)
-            .transpose()
-            .map_err(ServeError::Usage)?
-            .unwrap_or_default();
+        let mut file: ProxyFile = args.config.as_deref().map(config::read).transpose()?.unwrap_or_default();
         file.directory = global.supervisor.or(file.directory);
         args.keys.add_to(&mut file);
         args.methods.add_to(&mut file);
@@ -451,10 +450,10 @@ pub fn proxy(
         let tls_dir = global.tls_dir.unwrap_or_default();
         let joins = args.token_file.is_some() || has_certificate(&tls_dir);
         let directory = file.directory.map(|text| addresses(&text, joins));
-        file.directory = directory.transpose().map_err(|wrong| ServeError::Usage(wrong.message))?;
+        file.directory = directory.transpose().map_err(|wrong| wrong.message)?;
         // Otherwise the warnings come when the channel is built.
         let _warnings = args.check.then(|| log("wardkeep-proxy", log_args)).transpose()?;
-        let channel = proxy::check(&file, joins).map_err(ServeError::Usage)?;
+        let channel = proxy::check(&file, joins)?;
         if args.check {
             upgrade::pass_check();
             return Ok(());

@@ -16,8 +16,8 @@ const WARD: &str = "app";
 
 /// The file, and the ward that the flags describe.
 pub(super) fn source(args: &UpArgs, working_folder: &Path) -> Result<Source, String> {
-    let MethodArgs { safe, idempotent, proto, proto_path } = args.methods.clone();
-    let HttpArgs { protocol, once, probe, http2, .. } = *args.http.clone();
+    let MethodArgs { safe, idempotent, .. } = args.methods.clone();
+    let HttpArgs { protocol, once, .. } = *args.http.clone();
     let file = args.config.clone().or_else(|| Path::new(FILE).exists().then(|| FILE.into()));
     let named_file = file.as_ref().map(|file| absolute(&working_folder.join(file)));
     let file = file.as_deref().map(absolute);
@@ -30,70 +30,21 @@ pub(super) fn source(args: &UpArgs, working_folder: &Path) -> Result<Source, Str
     // The flag only adds to the list in the file.
     given_for_proxy.retain(|key| *key != "trusted_proxies");
 
-    if args.command.is_empty() {
-        return match file {
-            None if !args.docker => Err(format!(
+    let ward = if args.command.is_empty() {
+        if file.is_none() && !args.docker {
+            return Err(format!(
                 "there is no {FILE} here; write one with `wardkeep init`, or name a program: wardkeep up -- python app.py"
-            )),
-            _ if !proto.is_empty() => {
-                Err(format!("--proto is for a command; in {FILE}, write serve = {{ proto = [...] }}"))
-            }
-            _ if args.workers.is_some() => Err(format!(
-                "--workers is for a command; in {FILE}, write serve = {{ workers = N }}, or use the label wardkeep.workers"
-            )),
-            _ if probe.is_some() || http2 => Err(format!(
-                "--probe and --http2 are for a command; in {FILE}, write probe = {{ http = \"/healthz\" }}, or `http2` in `serve`"
-            )),
-            _ => Ok(Source {
-                file,
-                named_file,
-                ward: None,
-                services: None,
-                safe,
-                idempotent,
-                once,
-                protocol,
-                given,
-                given_for_proxy,
-            }),
-        };
-    }
-    let texts = |paths: &[PathBuf]| Vec::from_iter(paths.iter().map(|path| path.display().to_string()));
-    let (protos, folders) = (texts(&proto), texts(&proto_path));
-    if !proto.is_empty() {
-        ProtoFiles { files: proto, import_paths: proto_path }.describe(Path::new(""))?;
-    }
-    let (name, command, copies) =
-        (args.name.as_deref().unwrap_or(WARD), args.command.clone(), args.copies.unwrap_or(1));
-    let port = !command.iter().any(|word| word.contains("{socket}"));
-    let is_http = protocol == Some(Protocol::Http);
-    if !is_http && (probe.is_some() || http2) {
-        return Err("--probe and --http2 are for HTTP; add --protocol http".to_owned());
-    }
-    let speaks = if is_http { "http" } else { "grpc" };
-    let mut ward = toml::toml! {
-        name = name
-        command = command
-        copies = copies
-        serve = { protocol = speaks, http2 = http2, port = port, proto = protos, proto_path = folders }
+            ));
+        }
+        refuse_flags_of_command(args)?;
+        None
+    } else {
+        Some(ward_of_command(args)?)
     };
-    if let Some(stop_first) = args.stop_first
-        && let Some(toml::Value::Table(serve)) = ward.get_mut("serve")
-    {
-        serve.insert("stop_first".to_owned(), stop_first.into());
-    }
-    if let Some(workers) = args.workers
-        && let Some(toml::Value::Table(serve)) = ward.get_mut("serve")
-    {
-        serve.insert("workers".to_owned(), i64::from(workers.get()).into());
-    }
-    if let Some(path) = probe {
-        ward.extend(toml::toml! { probe = { http = path } });
-    }
     Ok(Source {
         file,
         named_file,
-        ward: Some(ward),
+        ward,
         services: None,
         safe,
         idempotent,
@@ -102,6 +53,55 @@ pub(super) fn source(args: &UpArgs, working_folder: &Path) -> Result<Source, Str
         given,
         given_for_proxy,
     })
+}
+
+fn refuse_flags_of_command(args: &UpArgs) -> Result<(), String> {
+    if !args.methods.proto.is_empty() {
+        Err(format!("--proto is for a command; in {FILE}, write serve = {{ proto = [...] }}"))
+    } else if args.workers.is_some() {
+        Err(format!(
+            "--workers is for a command; in {FILE}, write serve = {{ workers = N }}, or use the label wardkeep.workers"
+        ))
+    } else if args.http.probe.is_some() || args.http.http2 {
+        Err(format!(
+            "--probe and --http2 are for a command; in {FILE}, write probe = {{ http = \"/healthz\" }}, or `http2` in `serve`"
+        ))
+    } else {
+        Ok(())
+    }
+}
+
+/// The keys of the `[[ward]]` that the command line stands for.
+fn ward_of_command(args: &UpArgs) -> Result<toml::Table, String> {
+    let MethodArgs { proto, proto_path, .. } = &args.methods;
+    let HttpArgs { protocol, probe, http2, .. } = &*args.http;
+    if !proto.is_empty() {
+        ProtoFiles { files: proto.clone(), import_paths: proto_path.clone() }.describe(Path::new(""))?;
+    }
+    if *protocol != Some(Protocol::Http) && (probe.is_some() || *http2) {
+        return Err("--probe and --http2 are for HTTP; add --protocol http".to_owned());
+    }
+
+    let texts = |paths: &[PathBuf]| Vec::from_iter(paths.iter().map(|path| path.display().to_string()));
+    let mut serve = toml::toml! {
+        protocol = (if *protocol == Some(Protocol::Http) { "http" } else { "grpc" })
+        http2 = (*http2)
+        port = (!args.command.iter().any(|word| word.contains("{socket}")))
+        proto = (texts(proto))
+        proto_path = (texts(proto_path))
+    };
+    serve.extend(args.stop_first.map(|it| ("stop_first".to_owned(), it.into())));
+    serve.extend(args.workers.map(|it| ("workers".to_owned(), i64::from(it.get()).into())));
+    let mut ward = toml::toml! {
+        name = (args.name.as_deref().unwrap_or(WARD))
+        command = (args.command.clone())
+        copies = (args.copies.unwrap_or(1))
+        serve = serve
+    };
+    if let Some(path) = probe {
+        ward.extend(toml::toml! { probe = { http = (path.as_str()) } });
+    }
+    Ok(ward)
 }
 
 /// The flags for HTTP, without those that describe wards.

@@ -126,7 +126,7 @@ pub(super) async fn join(
     let Machine::Joined(name) = machine else { return Ok(None) };
     let file = &settings.node.0;
     let dir = project.joined_dir();
-    if let Some(token) = new_token(args, &dir).map_err(ServeError::Usage)? {
+    if let Some(token) = new_token(args, &dir)? {
         // Only with a shared store can another machine take the place of the first.
         if *name == Machine::First.node(file) && settings.supervisor.0.store.is_none() {
             let why = format!("cannot join: the first machine is node {name}; choose another --node-name");
@@ -134,7 +134,7 @@ pub(super) async fn join(
         }
         let before = Joined::open(&dir).ok().filter(|it| it.name() == *name);
         if before.is_none() && !args.yes {
-            ask_about_workers(file).await.map_err(ServeError::Usage)?;
+            ask_about_workers(file).await?;
         }
         match exchange(&token, marks, name, &dir).await {
             Ok(()) => print::say(&format!(
@@ -147,7 +147,7 @@ pub(super) async fn join(
             Err(why) => return Err(ServeError::Usage(format!("cannot join: {why}"))),
         }
     }
-    let joined = Joined::open(&dir).map_err(ServeError::Usage)?;
+    let joined = Joined::open(&dir)?;
     if let Err(why) = joined.credentials.check() {
         print::say(&format!("other machines will refuse this one: {why}"));
     }

@@ -69,11 +69,11 @@ pub fn up(
     Box::pin(async move {
         let compose = match (args.docker, args.check) {
             (false, _) => None,
-            (true, false) => Some(docker::open().await.map_err(ServeError::Usage)?),
-            (true, true) => Some(Compose::read().await.map_err(ServeError::Usage)?),
+            (true, false) => Some(docker::open().await?),
+            (true, true) => Some(Compose::read().await?),
         };
         let working_folder = handover::working_folder();
-        let mut source = flags::source(&args, &working_folder).map_err(ServeError::Usage)?;
+        let mut source = flags::source(&args, &working_folder)?;
         source.services = compose.as_ref().map(docker::services);
         let folder = if args.docker {
             Some(project::IN_CONTAINER.as_ref())
@@ -86,16 +86,15 @@ pub fn up(
         let is_beside_fleet = own_tls_dir.is_some();
         let tls_dir = own_tls_dir.unwrap_or_else(|| tls_dir_of_machine.clone());
         global.tls_dir = Some(tls_dir.clone());
-        let machine = joining::machine(&args.joining, &folder, &tls_dir).map_err(ServeError::Usage)?;
-        let (handover, mut settings) =
-            Handover::read(&source, &machine, &working_folder).map_err(ServeError::Usage)?;
+        let machine = joining::machine(&args.joining, &folder, &tls_dir)?;
+        let (handover, mut settings) = Handover::read(&source, &machine, &working_folder)?;
         flags::add_to_proxy(&args, &mut settings.proxy);
         settings.proxy.observe |= args.observe || settings.node.0.observe;
         settings.node.0.observe = settings.proxy.observe;
 
-        let has_tls = joining::has_tls(&machine, &settings, &tls_dir).map_err(ServeError::Usage)?;
-        let channel = proxy::check(&settings.proxy, has_tls).map_err(ServeError::Usage)?;
-        addresses::check_public(&settings.proxy, args.listen.as_ref()).map_err(ServeError::Usage)?;
+        let has_tls = joining::has_tls(&machine, &settings, &tls_dir)?;
+        let channel = proxy::check(&settings.proxy, has_tls)?;
+        addresses::check_public(&settings.proxy, args.listen.as_ref())?;
         if args.check {
             pass_check();
             return Ok(());
@@ -103,7 +102,7 @@ pub fn up(
 
         let _telemetry = start_log(log_args)?;
         let mut first_signal = Box::pin(shutdown_signal());
-        let project = Project::open(&folder).await.map_err(ServeError::Usage)?;
+        let project = Project::open(&folder).await?;
         project.notices.iter().for_each(|notice| print::say(notice));
         changed_defaults::tell_once(&project, &settings);
         if machine == Machine::First {
@@ -184,21 +183,19 @@ impl Up {
 
         // All that can fail comes before a program starts.
         let published_web = match &self.compose {
-            Some(compose) => docker::open_web(compose, &self.project).await.map_err(ServeError::Usage)?,
+            Some(compose) => docker::open_web(compose, &self.project).await?,
             None => None,
         };
-        let inherited = socket_activation::listener().map_err(ServeError::Usage)?;
+        let inherited = socket_activation::listener()?;
         let mut callers_wait = inherited.is_some() && first_process::is_this();
         let listener = match inherited {
             Some(listener) => listener,
             None => open_entrance(self.args.listen.as_ref().or(settings.proxy.listen.as_ref())).await?,
         };
-        let threads =
-            Threads::start().map_err(|error| ServeError::Usage(format!("cannot start threads: {error}")))?;
+        let threads = Threads::start().map_err(|error| format!("cannot start threads: {error}"))?;
         let threads = Arc::new(threads);
         if let Ok(address) = listener.local_addr() {
-            addresses::check_public(&settings.proxy, Some(&address.to_string()))
-                .map_err(ServeError::Usage)?;
+            addresses::check_public(&settings.proxy, Some(&address.to_string()))?;
         }
         self.mark_jobs(&settings.supervisor.0);
 
@@ -327,9 +324,7 @@ impl Up {
 
     /// Lets other commands in this folder find the supervisor, and returns our own session with it.
     fn announce(&self, address: &str) -> Result<Session, ServeError> {
-        self.project
-            .announce(address)
-            .map_err(|error| ServeError::Usage(format!("cannot write to .wardkeep: {error}")))?;
+        self.project.announce(address).map_err(|error| format!("cannot write to .wardkeep: {error}"))?;
         let mut global = Global { supervisor: Some(address.to_owned()), ..self.global.clone() };
         if let Some(joined) = &self.joined {
             global.supervisor = Some(joined.supervisor.clone());
