@@ -3,15 +3,14 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use bytes::Bytes;
 use futures_util::{FutureExt as _, future::ready};
 use http::{Request, Response};
 use tonic::{body::Body, server::NamedService};
-use tower::{BoxError, Service, service_fn};
+use tower::{Service, service_fn};
 use wardkeep_proto::{Error, context::ServedBy};
 
 use crate::{
-    boxed_service::{BoxedService, Others},
+    boxed_service::{BoxedService, Others, Serve},
     error_buffer::ErrorBuffer,
     well_formed::{self, Place, service_of},
 };
@@ -33,16 +32,7 @@ impl Services {
     /// Adds a tonic server.
     #[must_use]
     #[allow(clippy::should_implement_trait, reason = "nobody adds sets of services with `+`")]
-    pub fn with<S, B>(mut self, service: S) -> Self
-    where
-        S: Service<Request<Body>, Response = Response<B>, Error: Into<BoxError>, Future: Send>
-            + NamedService
-            + Clone
-            + Send
-            + Sync
-            + 'static,
-        B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
-    {
+    pub fn with<S: Serve + NamedService + Send + Sync + 'static>(mut self, service: S) -> Self {
         self.by_name.insert(S::NAME.to_owned(), Arc::new(service));
         self
     }

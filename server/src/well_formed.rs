@@ -13,7 +13,7 @@ use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body::{Frame, SizeHint};
 use tokio::time::Instant;
 use tonic::{Status, body::Body, server::NamedService};
-use tower::{BoxError, Layer, Service};
+use tower::{Layer, Service};
 use tracing::Instrument as _;
 use wardkeep_proto::{
     Error, Kind,
@@ -85,14 +85,7 @@ impl<S: NamedService> NamedService for WellFormed<S> {
     const NAME: &'static str = S::NAME;
 }
 
-impl<S, B> Service<Request<Body>> for WellFormed<S>
-where
-    S: Service<Request<Body>, Response = Response<B>, Error: Into<BoxError>, Future: Send>
-        + Clone
-        + Send
-        + 'static,
-    B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
-{
+impl<S: Serve> Service<Request<Body>> for WellFormed<S> {
     type Response = Response<Body>;
     type Error = !;
     type Future = BoxFuture<'static, Result<Response<Body>, !>>;
