@@ -6,12 +6,13 @@
 use std::{
     collections::VecDeque,
     io::{self, Write},
-    sync::{Condvar, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Condvar, OnceLock, PoisonError},
     thread,
     time::Duration,
 };
 
 use tokio::time::Instant;
+use wardkeep_proto::sync::Mutex;
 
 /// No further line is added to a queue that has this size.
 const MAX_BYTES: usize = 4 << 20;
@@ -69,7 +70,7 @@ pub fn flush() -> bool {
 
 /// The number of lines that this process has dropped.
 pub fn dropped() -> u64 {
-    QUEUE.state().dropped
+    QUEUE.state.lock().dropped
 }
 
 /// Calls [`write()`], and never fails.
@@ -116,12 +117,8 @@ impl Queue {
         Self { max_bytes, state: Mutex::new(state), has_lines: Condvar::new(), is_idle: Condvar::new() }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn push(&self, line: &[u8]) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.bytes >= self.max_bytes {
             state.dropped += 1;
             return;
@@ -135,7 +132,7 @@ impl Queue {
     /// Waits for a line and writes it. If the reader has caught up with that, `tell` gets the number of lines that
     /// were dropped since it was last called.
     fn write_next(&self, to: &mut impl Write, tell: impl FnOnce(u64)) {
-        let waited = self.has_lines.wait_while(self.state(), |state| state.lines.is_empty());
+        let waited = self.has_lines.wait_while(self.state.lock(), |state| state.lines.is_empty());
         let mut state = waited.unwrap_or_else(PoisonError::into_inner);
         let line = state.lines.pop_front().unwrap_or_default();
         state.bytes -= line.len();
@@ -143,7 +140,7 @@ impl Queue {
         drop(state);
         // One write for each line, so that the lines of processes that share a pipe are not mixed.
         let is_written = write_whole(to, &line);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.dropped += u64::from(!is_written);
         let untold = state.dropped - state.told;
         // A reader that is always too slow never empties the queue, so half of it is enough.
@@ -151,7 +148,7 @@ impl Queue {
             state.told = state.dropped;
             drop(state);
             tell(untold);
-            state = self.state();
+            state = self.state.lock();
         }
         state.writing_since = None;
         if !state.is_busy() {
@@ -160,7 +157,7 @@ impl Queue {
     }
 
     fn flush(&self, timeout: Duration) -> bool {
-        let state = self.state();
+        let state = self.state.lock();
         // The time for which the reader has been away counts, so the waits of several flushes do not add up.
         let left =
             timeout.saturating_sub(state.writing_since.map_or(Duration::ZERO, |since| since.elapsed()));
@@ -188,7 +185,7 @@ mod tests {
 
     /// Writes the whole queue. `[N]` stands for the message that N lines were dropped.
     fn drain(queue: &Queue, to: &mut impl Write) {
-        while queue.state().is_busy() {
+        while queue.state.lock().is_busy() {
             queue.write_next(to, |dropped| queue.push(format!("[{dropped}]").as_bytes()));
         }
     }
@@ -206,7 +203,7 @@ mod tests {
         assert!(!queue.flush(Duration::ZERO));
         assert_eq!(read(&queue), "0 1 2 3 [96]");
         queue.push(b"more");
-        assert_eq!((read(&queue).as_str(), queue.state().dropped), ("more", 96));
+        assert_eq!((read(&queue).as_str(), queue.state.lock().dropped), ("more", 96));
     }
 
     #[test]
@@ -228,7 +225,7 @@ mod tests {
         thread::scope(|scope| {
             scope.spawn(|| drain(&queue, &mut &written));
             assert!(queue.flush(Duration::from_secs(60)));
-            assert_eq!(written.0.lock().unwrap().len(), 1_000);
+            assert_eq!(written.0.lock().len(), 1_000);
         });
     }
 
@@ -237,7 +234,7 @@ mod tests {
 
     impl Write for &Shared {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            self.0.lock().unwrap().write(bytes)
+            self.0.lock().write(bytes)
         }
 
         fn flush(&mut self) -> io::Result<()> {

@@ -8,7 +8,7 @@ use std::{
     task::{Context, Poll},
 };
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadBuf, copy, sink};
 use wardkeep_proto::{
     hooked_io::{Hook, Hooked, Polled},
@@ -48,7 +48,7 @@ pub(crate) async fn read(io: Box<dyn Io>) -> io::Result<Greeted> {
 impl Greeted {
     /// The connection from its first byte on.
     pub(crate) fn rewind(self) -> Box<dyn Io> {
-        Box::new(Hooked { io: self.io, hook: Unread(self.greeting) })
+        Box::new(Hooked { io: self.io, hook: Unread(self.greeting.freeze()) })
     }
 
     /// Whether the client begins with a TLS handshake (RFC 8446, section 5.1).
@@ -86,7 +86,8 @@ impl Greeted {
     }
 }
 
-struct Unread(BytesMut);
+/// Bytes that have been taken from a connection. They are read again before all others.
+pub(crate) struct Unread(pub(crate) Bytes);
 
 impl Hook for Unread {
     fn read(&mut self, io: Pin<&mut dyn Io>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Polled<()> {

@@ -28,7 +28,7 @@ use wardkeep_proto::{
 };
 
 use self::watched::{Activity, Waited, Watcher};
-use crate::{connections::Connection, streams::Handler, upgrade::grace_if_retired};
+use crate::{connections::Connection, preface::Unread, streams::Handler, upgrade::grace_if_retired};
 
 /// The largest head of a request. Browsers send up to 4 KiB for each cookie.
 pub const MAX_HEAD_BYTES: usize = 64 << 10;
@@ -196,7 +196,8 @@ async fn serve_requests(
     let service = Box::new(Mutex::new(service));
     let (activity, upgrade) = (&activity, &upgrade);
     let answer = service_fn(move |request| answer(&mut service.lock(), request, origin, activity, upgrade));
-    let io = TokioIo::new(Hooked { io, hook: Watcher { activity: activity.clone(), unread } });
+    let hook = Watcher { activity: activity.clone(), unread: Unread(unread) };
+    let io = TokioIo::new(Hooked { io, hook });
     let mut served = origin.audience.builder().serve_connection(io, answer);
 
     // This task runs for each request and each reply. The set polls these two only when they are woken.

@@ -20,7 +20,7 @@ use wardkeep_proto::{
 };
 
 use super::{IDLE_TIMEOUT, MAX_HEAD_BYTES};
-use crate::connections::Calling;
+use crate::{connections::Calling, preface::Unread};
 
 /// The time from the first byte of a head to its last.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
@@ -227,17 +227,13 @@ impl Drop for Upload {
 pub(super) struct Watcher {
     pub(super) activity: Arc<Activity>,
     /// What has been taken from the connection while hyper did not have it.
-    pub(super) unread: Bytes,
+    pub(super) unread: Unread,
 }
 
 impl Hook for Watcher {
     fn read(&mut self, io: Pin<&mut dyn Io>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Polled<()> {
         let before = buf.filled().len();
-        if self.unread.is_empty() {
-            ready!(io.poll_read(cx, buf))?;
-        } else {
-            buf.put_slice(&self.unread.split_to(self.unread.len().min(buf.remaining())));
-        }
+        ready!(self.unread.read(io, cx, buf))?;
         self.activity.state().received(&buf.filled()[before..]);
         Poll::Ready(Ok(()))
     }
