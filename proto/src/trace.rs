@@ -91,12 +91,7 @@ pub fn traceparent(span: &Span) -> Option<String> {
     headers.get(TRACEPARENT).and_then(|v| v.to_str().ok()).map(str::to_owned)
 }
 
-/// The trace ID of the current span (32 hex digits), if an OpenTelemetry layer records the span.
-pub fn current_trace_id() -> Option<String> {
-    opentelemetry::trace_id(&Span::current())
-}
-
-/// The same for any span.
+/// The trace ID of a span (32 hex digits), if an OpenTelemetry layer records it.
 #[doc(hidden)]
 pub fn trace_id(span: &Span) -> Option<String> {
     if span.is_disabled() { None } else { opentelemetry::trace_id(span) }

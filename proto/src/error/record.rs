@@ -3,6 +3,7 @@
 use std::{error::Error as StdError, fmt, panic::Location, time::Duration};
 
 use chrono::{DateTime, Utc};
+use tracing::Span;
 
 use crate::{
     context::{self, RequestContext},
@@ -129,7 +130,7 @@ impl Error {
             machine: machine_name().to_owned(),
             code: code as i32,
             request_id: current.as_ref().map_or_default(|c| c.request_id.to_string()),
-            trace_id: crate::trace::current_trace_id()
+            trace_id: crate::trace::trace_id(&Span::current())
                 .or_else(|| current.as_ref().and_then(|c| c.trace_id().map(str::to_owned)))
                 .unwrap_or_default(),
             hops: hops_to(current.as_deref(), site),

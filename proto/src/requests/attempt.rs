@@ -14,6 +14,16 @@ use crate::{
 
 /// The record of the error has the rest.
 const MAX_ERROR_BYTES: usize = 200;
+/// The codes that are neither a success nor the caller's mistake.
+const FAILURES: [Code; 7] = [
+    Code::Unknown,
+    Code::Internal,
+    Code::Unavailable,
+    Code::DataLoss,
+    Code::DeadlineExceeded,
+    Code::ResourceExhausted,
+    Code::Unimplemented,
+];
 
 /// How a request or an attempt was answered.
 #[derive(Clone, Debug, Default)]
@@ -36,22 +46,7 @@ impl Reply {
 
     /// Whether it is neither a success nor the caller's mistake.
     pub fn is_failure(&self) -> bool {
-        use Code::{
-            DataLoss, DeadlineExceeded, Internal, ResourceExhausted, Unavailable, Unimplemented, Unknown,
-        };
-        matches!(self.http, Some(429 | 500..))
-            || matches!(
-                self.code,
-                Some(
-                    Unknown
-                        | Internal
-                        | Unavailable
-                        | DataLoss
-                        | DeadlineExceeded
-                        | ResourceExhausted
-                        | Unimplemented
-                )
-            )
+        matches!(self.http, Some(429 | 500..)) || self.code.is_some_and(|code| FAILURES.contains(&code))
     }
 
     pub fn message(&self) -> v1::ReplyStatus {
