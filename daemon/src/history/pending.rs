@@ -4,8 +4,9 @@
 //! A ward has at most one pending command, and a node at most one per [`Lane`]. A newer command replaces the
 //! older one.
 
-/// What a command is to achieve.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// What a command is to achieve. The history stores the names of the variants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::EnumString, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub(crate) enum CommandKind {
     /// The ward runs in a later incarnation than the one named.
     Restart,
@@ -32,25 +33,6 @@ pub(crate) enum Lane {
 }
 
 impl CommandKind {
-    const ALL: [(CommandKind, &'static str); 7] = [
-        (CommandKind::Restart, "restart"),
-        (CommandKind::RestartWithGroup, "restart_with_group"),
-        (CommandKind::Stop, "stop"),
-        (CommandKind::Launch, "launch"),
-        (CommandKind::RestartNode, "restart_node"),
-        (CommandKind::Drain, "drain"),
-        (CommandKind::Undrain, "undrain"),
-    ];
-
-    /// The name under which it is stored.
-    pub(crate) fn word(self) -> &'static str {
-        Self::ALL.iter().find(|(aim, _)| *aim == self).map_or("", |(_, word)| word)
-    }
-
-    pub(crate) fn from_word(word: &str) -> Option<Self> {
-        Self::ALL.iter().find(|(_, known)| *known == word).map(|(aim, _)| *aim)
-    }
-
     /// Whether it is to start a new incarnation of a ward.
     pub(crate) fn is_restart(self) -> bool {
         matches!(self, CommandKind::Restart | CommandKind::RestartWithGroup)
@@ -163,9 +145,18 @@ pub(crate) mod tests {
 
     #[test]
     fn aims_are_stored_as_words() {
-        for (aim, word) in CommandKind::ALL {
-            assert_eq!((aim.word(), CommandKind::from_word(word)), (word, Some(aim)));
+        let all = [
+            (CommandKind::Restart, "restart"),
+            (CommandKind::RestartWithGroup, "restart_with_group"),
+            (CommandKind::Stop, "stop"),
+            (CommandKind::Launch, "launch"),
+            (CommandKind::RestartNode, "restart_node"),
+            (CommandKind::Drain, "drain"),
+            (CommandKind::Undrain, "undrain"),
+        ];
+        for (aim, word) in all {
+            assert_eq!((<&str>::from(aim), word.parse::<CommandKind>().ok()), (word, Some(aim)));
         }
-        assert_eq!(CommandKind::from_word("nonsense"), None);
+        assert_eq!("nonsense".parse::<CommandKind>().ok(), None);
     }
 }

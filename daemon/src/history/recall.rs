@@ -43,14 +43,11 @@ pub(crate) fn recall_with_retries(
     time: Time,
 ) -> (Memory, Vec<(Member, Retry)>) {
     let (mut memory, mut latest) = (recall(state, now.timestamp_millis(), time), BTreeMap::new());
-    for (event, decision) in
-        state.decisions.iter().filter_map(|event| Some((event, event.decision.as_ref()?)))
-    {
+    for event in &state.decisions {
+        let Some(decision) = event.decision.as_ref().filter(|decision| decision.gave_up) else { continue };
         let ward = Member::Ward(WardId::new(event.node.as_str(), event.ward.as_str()));
         let of = if event.group.is_empty() { ward } else { Member::Group(event.group.as_str().into()) };
-        if decision.gave_up {
-            latest.insert(of, (event, decision));
-        }
+        latest.insert(of, (event, decision));
     }
     let mut retries = Vec::new();
     for (of, (event, decision)) in latest {

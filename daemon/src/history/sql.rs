@@ -105,9 +105,7 @@ impl SqlStore {
         if let Some(before) = &mut self.before_commit {
             before(writes)?;
         }
-        if failpoint::disk_is_full() {
-            return Err(StoreError("the disk is full".into()));
-        }
+        failpoint::check_disk()?;
         let all = self.db.transaction(|db| {
             for write in writes {
                 write.changes.iter().try_for_each(|made| change(db, made))?;
@@ -367,7 +365,7 @@ fn change(db: &mut dyn Database, change: &Change) -> Result<(), StoreError> {
 fn open(db: &mut dyn Database, intent: &PendingCommand) -> Result<(), StoreError> {
     let params = params![
         number(intent.id),
-        intent.aim.word(),
+        <&str>::from(intent.aim),
         intent.node,
         intent.ward,
         number(intent.incarnation),
@@ -388,7 +386,7 @@ fn open(db: &mut dyn Database, intent: &PendingCommand) -> Result<(), StoreError
 
 /// Returns `None` for a kind that this version does not know. Such a row is left as it is.
 fn intent(row: &Row) -> Result<Option<PendingCommand>, StoreError> {
-    let Some(aim) = CommandKind::from_word(&row.get::<String>(1)?) else { return Ok(None) };
+    let Ok(aim) = row.get::<String>(1)?.parse::<CommandKind>() else { return Ok(None) };
     Ok(Some(PendingCommand {
         id: row.unsigned(0)?,
         aim,

@@ -193,9 +193,7 @@ impl JobBook {
     }
 
     pub(crate) fn begin(&mut self) -> Result<(), StoreError> {
-        if failpoint::disk_is_full() {
-            return Err(StoreError("the disk is full".into()));
-        }
+        failpoint::check_disk()?;
         self.take_over()?;
         self.store.begin();
         Ok(())

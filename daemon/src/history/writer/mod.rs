@@ -306,17 +306,15 @@ impl Writer {
             self.trim();
             return false;
         }
-        let (left, events) = {
-            let queue = self.shared.queue.lock();
-            (queue.writes.len(), queue.records)
-        };
+        let queue = self.shared.queue.lock();
+        if queue.writes.is_empty() {
+            return true;
+        }
         // More than one transaction was left. Continue as long as the disk works.
-        if left > 0 && self.progress.borrow().failing.is_none() {
+        if self.progress.borrow().failing.is_none() {
             return false;
         }
-        if left > 0 {
-            tracing::error!(events, "history: its last entries could not be written");
-        }
+        tracing::error!(events = queue.records, "history: its last entries could not be written");
         true
     }
 
