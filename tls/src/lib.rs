@@ -40,5 +40,5 @@ pub use crate::{
     join::{join, join_as_up, join_if_needed},
     members::MemberTls,
     token::Token,
-    verify::HANDSHAKE_FAILED,
+    verify::{HANDSHAKE_FAILED, PROVIDER},
 };

@@ -32,9 +32,10 @@ use wardkeep_proto::{
 
 use crate::certificate::{Details, utc};
 
+/// The algorithms of all connections, also of the supervisor's to PostgreSQL.
+#[doc(hidden)]
 #[allow(deprecated, reason = "ring has no post-quantum key exchange, but builds much faster than aws-lc")]
-pub(crate) static PROVIDER: LazyLock<Arc<CryptoProvider>> =
-    LazyLock::new(|| Arc::new(ring::default_provider()));
+pub static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(ring::default_provider()));
 
 /// The error of a failed handshake begins with this.
 pub const HANDSHAKE_FAILED: &str = "TLS handshake failed";

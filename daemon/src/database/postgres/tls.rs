@@ -4,12 +4,12 @@ use std::{net::IpAddr, path::Path, sync::Arc};
 
 use rustls::{
     ClientConfig,
-    crypto::{CryptoProvider, ring},
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
     sign::{CertifiedKey, SingleCertAndKey},
 };
 use tokio_postgres::config::SslMode;
 use tokio_postgres_rustls::MakeRustlsConnect;
+use wardkeep_tls::PROVIDER;
 
 use super::{settings::Settings, trust::Trust};
 
@@ -69,26 +69,21 @@ impl Tls {
             }
             None => Vec::new(),
         };
-        #[allow(
-            deprecated,
-            reason = "ring has no post-quantum key exchange, but builds much faster than aws-lc"
-        )]
-        let provider = Arc::new(ring::default_provider());
         let verifies = !roots.is_empty();
         let trust = Trust {
             roots,
             source: format!("sslrootcert={}", source.unwrap_or_default().display()),
             checks_name: name == "verify-full",
-            algorithms: provider.signature_verification_algorithms,
+            algorithms: PROVIDER.signature_verification_algorithms,
         };
         let builder =
-            ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions();
+            ClientConfig::builder_with_provider(PROVIDER.clone()).with_safe_default_protocol_versions();
         let builder = builder.map_err(|error| error.to_string())?;
         let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(trust));
         let mut config = match file("sslcert", ".postgresql/postgresql.crt") {
             Some(own) => {
                 let key = file("sslkey", ".postgresql/postgresql.key").ok_or("sslcert needs sslkey=FILE")?;
-                builder.with_client_cert_resolver(Arc::new(identity(settings, &own, &key, &provider)?))
+                builder.with_client_cert_resolver(Arc::new(identity(settings, &own, &key)?))
             }
             None => builder.with_no_client_auth(),
         };
@@ -118,15 +113,10 @@ fn system_roots(mode: &str) -> Result<Vec<CertificateDer<'static>>, String> {
 }
 
 /// rustls itself would refuse a certificate of version 1.
-fn identity(
-    settings: &Settings,
-    certificate: &Path,
-    key: &Path,
-    provider: &CryptoProvider,
-) -> Result<SingleCertAndKey, String> {
+fn identity(settings: &Settings, certificate: &Path, key: &Path) -> Result<SingleCertAndKey, String> {
     let text = settings.text(key, |key| wardkeep_tls::read_secret(key).map_err(|error| error.to_string()))?;
     let read = PrivateKeyDer::from_pem_slice(text.as_bytes()).ok();
-    let signer = read.and_then(|key| provider.key_provider.load_private_key(key).ok());
+    let signer = read.and_then(|key| PROVIDER.key_provider.load_private_key(key).ok());
     let signer = signer
         .ok_or_else(|| format!("{} has no key in PEM; encrypted keys are not supported", key.display()))?;
     Ok(CertifiedKey::new(certificates(settings, certificate)?, signer).into())
