@@ -4,7 +4,7 @@
 //! It is the Unix time of the start in milliseconds, or one more than the last epoch in the data directory,
 //! whichever is higher. So it grows even if the clock was set back.
 
-use std::{fs, io, os::unix::fs::DirBuilderExt as _, path::Path};
+use std::{fs, io, num::ParseIntError, os::unix::fs::DirBuilderExt as _, path::Path};
 
 use chrono::Utc;
 use wardkeep_proto::Error;
@@ -37,13 +37,11 @@ pub(crate) fn next(data_dir: Option<&Path>) -> Result<Epoch, Error> {
     let cannot = |source| SupervisorError::DataDir { path: file.clone(), source };
     fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(cannot)?;
     let lock = lock(dir)?;
-    let last = match fs::read_to_string(&file) {
-        Ok(text) => Some(text.trim().parse::<u64>().map_err(|e| {
-            cannot(io::Error::new(
-                io::ErrorKind::InvalidData,
-                format!("{e}; remove the file if it is damaged"),
-            ))
-        })?),
+    let damaged = |e: ParseIntError| {
+        io::Error::new(io::ErrorKind::InvalidData, format!("{e}; remove the file if it is damaged"))
+    };
+    let last = match fs::read_to_string(&file).and_then(|text| text.trim().parse::<u64>().map_err(damaged)) {
+        Ok(last) => Some(last),
         Err(e) if e.kind() == io::ErrorKind::NotFound => None,
         Err(e) => return Err(cannot(e).into()),
     };

@@ -76,11 +76,10 @@ impl SharedStore {
     pub fn open<'a>(url: &'a str, password_file: Option<&'a Path>) -> BoxFuture<'a, Result<Self, Error>> {
         Box::pin(async move {
             let store = Self::at(url, password_file)?;
-            store
-                .migrate()
-                .await
-                .map_err(|(Unusable::ForNow(why) | Unusable::ForGood(why))| store.unusable(why))?;
-            Ok(store)
+            match schema::migrate(&store.address).await {
+                Ok(()) => Ok(store),
+                Err(Unusable::ForNow(why) | Unusable::ForGood(why)) => Err(store.unusable(why)),
+            }
         })
     }
 
@@ -89,10 +88,6 @@ impl SharedStore {
     pub fn at(url: &str, password_file: Option<&Path>) -> Result<Self, Error> {
         let address = Address::parse(url, password_file).map_err(|why| SupervisorError::BadStore(why.0))?;
         Ok(Self { address, lease: LEASE, advertise: None })
-    }
-
-    pub(crate) async fn migrate(&self) -> Result<(), Unusable> {
-        schema::migrate(&self.address).await
     }
 
     /// Sets how long a lease lasts, from 1 s to 10 min (default: 3 s). If the leader dies, another takes over after this

@@ -18,7 +18,11 @@ use wardkeep_server::{
     systemd,
 };
 
-use crate::{database::postgres::schema::Unusable, error::SupervisorError, shared_store::SharedStore};
+use crate::{
+    database::postgres::schema::{self, Unusable},
+    error::SupervisorError,
+    shared_store::SharedStore,
+};
 
 /// The first and the longest pause between two tries.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
@@ -37,7 +41,7 @@ pub async fn for_store(
     let trying = async {
         let (_stop, mut pauses) = (stop.clone().drop_guard(), reconnect_backoff(PAUSES.0, PAUSES.1));
         loop {
-            let why = match store.migrate().await {
+            let why = match schema::migrate(&store.address).await {
                 Ok(()) => return Ok(()),
                 Err(Unusable::ForGood(why)) => return Err(store.unusable(why)),
                 Err(Unusable::ForNow(why)) => format!("waiting for the store {}: {why}", store.address),

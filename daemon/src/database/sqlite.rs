@@ -139,8 +139,7 @@ impl Sqlite {
         db.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true)?;
         let version = pragma(&db, "user_version")?;
         let tx = db.transaction_with_behavior(TransactionBehavior::Immediate)?;
-        for (from, migration) in schema.migrations.iter().enumerate() {
-            let to = i64::try_from(from).unwrap_or(i64::MAX) + 1;
+        for (to, migration) in (1_i64..).zip(schema.migrations) {
             if version < to {
                 tx.execute_batch(migration)?;
                 tx.pragma_update(None, "user_version", to)?;

@@ -22,7 +22,7 @@ pub(crate) struct Lease {
 }
 
 /// The nodes for which this supervisor has given up a lease, and when. It outlives the leases.
-pub(super) type Moves = Arc<Mutex<Vec<(String, Instant)>>>;
+pub(crate) type Moves = Arc<Mutex<Vec<(String, Instant)>>>;
 
 /// A node that is honest needs one move, after a restore. Within this time it gets no second, and only so many nodes get
 /// one. Otherwise any node could keep the leader changing.
@@ -45,13 +45,9 @@ const MOST_AHEAD: TimeDelta = TimeDelta::days(36_525);
 
 impl Lease {
     /// `asked_at` is the time just before the store was asked for it.
-    pub(crate) fn new(epoch: u64, length: Duration, asked_at: Instant) -> Self {
+    pub(crate) fn new(epoch: u64, length: Duration, asked_at: Instant, moves: Moves) -> Self {
         let state = State { until: asked_at + counted(length), given_up: None, failure: None, highest: 0 };
-        Self { epoch, length, state: Arc::new(watch::Sender::new(state)), moves: Moves::default() }
-    }
-
-    pub(super) fn after(self, moves: Moves) -> Self {
-        Self { moves, ..self }
+        Self { epoch, length, state: Arc::new(watch::Sender::new(state)), moves }
     }
 
     pub(crate) fn epoch(&self) -> u64 {
@@ -149,7 +145,7 @@ mod tests {
     async fn a_node_ends_one_lease_in_a_day_and_only_a_few_nodes_do() {
         let moves = Moves::default();
         let ends = |node: &str| {
-            let lease = Lease::new(1, MOVES.0, Instant::now()).after(moves.clone());
+            let lease = Lease::new(1, MOVES.0, Instant::now(), moves.clone());
             lease.move_above(2, node);
             lease.why_ended().is_some()
         };

@@ -92,7 +92,7 @@ impl<S: LeaseStore> Election<S> {
                 if let Ok(Some(epoch)) = taken {
                     // Operators would otherwise see the last holder.
                     let _ = self.look().await;
-                    return Lease::new(epoch, self.length, asked_at).after(self.moves.clone());
+                    return Lease::new(epoch, self.length, asked_at, self.moves.clone());
                 }
                 if taken.is_ok() {
                     // Another one was faster.

@@ -63,19 +63,11 @@ const WITH_KEY: Bulk = Bulk {
 const HIGHEST: &str = "SELECT id FROM job ORDER BY id DESC LIMIT ?1";
 
 /// The numbers of the jobs in a queue and a state.
-macro_rules! numbers {
-    ($order:literal) => {
-        concat!(
-            "SELECT number FROM job WHERE queue = ?1 AND state = ?2 AND number >= ?3 AND number < ?4 ORDER BY number ",
-            $order,
-            " LIMIT ?5"
-        )
-    };
-}
+const OLDEST_FIRST: &str = "SELECT number FROM job
+    WHERE queue = ?1 AND state = ?2 AND number >= ?3 AND number < ?4 ORDER BY number ASC LIMIT ?5";
 
-const OLDEST_FIRST: &str = numbers!("ASC");
-
-const NEWEST_FIRST: &str = numbers!("DESC");
+const NEWEST_FIRST: &str = "SELECT number FROM job
+    WHERE queue = ?1 AND state = ?2 AND number >= ?3 AND number < ?4 ORDER BY number DESC LIMIT ?5";
 
 const WITH_ID: Bulk = Bulk {
     one: "SELECT body FROM job WHERE id = ?1",

@@ -41,12 +41,8 @@ impl SharedStore for PostgresAuthority {
 
     fn read(&self, known: u64) -> Result<Option<Sealed>, TlsError> {
         let sql = "SELECT version, sealed FROM authority WHERE version NOT IN (0, ?1)";
-        Ok(self
-            .database
-            .lock()
-            .rows(sql, params![number(known)], sealed)
-            .map_err(|why| self.failed(why))?
-            .pop())
+        let rows = self.database.lock().rows(sql, params![number(known)], sealed);
+        Ok(rows.map_err(|why| self.failed(why))?.pop())
     }
 
     fn change(

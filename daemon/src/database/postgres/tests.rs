@@ -27,7 +27,8 @@ async fn migrated(url: &str) -> Address {
 
 /// A leader's connection. It believes that it holds the lease, whatever the database says.
 fn leader(address: &Address, epoch: u64) -> Box<dyn Database> {
-    Postgres::open(address, User::Leader(Lease::new(epoch, LENGTH, Instant::now()))).unwrap()
+    Postgres::open(address, User::Leader(Lease::new(epoch, LENGTH, Instant::now(), Default::default())))
+        .unwrap()
 }
 
 /// A new database on this server, as its leader uses it.

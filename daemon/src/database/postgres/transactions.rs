@@ -3,7 +3,7 @@
 //! Statements without a result wait, and go out with the next query or the commit. So most transactions take one round
 //! trip.
 
-use std::{thread, time::Duration};
+use std::{mem::DropGuard, thread, time::Duration};
 
 use rusqlite::types::Value;
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -40,10 +40,10 @@ pub(crate) enum User {
 
 /// See the [module](self).
 pub(crate) struct Postgres {
+    /// Drives the connection while a caller waits.
+    runtime: DropGuard<Runtime, fn(Runtime)>,
     connection: Connection,
     user: User,
-    /// Drives the connection while a caller waits. `None` only while this is dropped.
-    runtime: Option<Runtime>,
     transaction: Option<Transaction>,
 }
 
@@ -56,10 +56,11 @@ struct Transaction {
 impl Postgres {
     /// Connects when it is first used.
     pub(crate) fn open(address: &Address, user: User) -> Result<Box<dyn Database>, StoreError> {
-        let runtime =
-            Builder::new_current_thread().enable_all().build().map_err(|e| StoreError(e.to_string()))?;
+        let runtime = Builder::new_current_thread().enable_all().build().map_err(StoreError::of)?;
+        // Unlike dropping it, this is allowed in async code.
+        let runtime = DropGuard::new(runtime, Runtime::shutdown_background as fn(Runtime));
         let connection = Connection::new(address.clone());
-        Ok(Box::new(Self { connection, user, runtime: Some(runtime), transaction: None }))
+        Ok(Box::new(Self { runtime, connection, user, transaction: None }))
     }
 
     fn start(&mut self, mode: &str, patience: Duration, fence: Option<Statement>) {
@@ -73,7 +74,7 @@ impl Postgres {
 
     /// Sends what waits, and then `last`.
     fn send(&mut self, last: Statement) -> Result<Vec<Row>, StoreError> {
-        let (Some(transaction), Some(runtime)) = (&mut self.transaction, &self.runtime) else {
+        let Some(transaction) = &mut self.transaction else {
             return Err(StoreError("there is no transaction".into()));
         };
         let mut statements = std::mem::take(&mut transaction.waiting);
@@ -88,8 +89,8 @@ impl Postgres {
         // The server gives up first, and says why. But it does not limit how long a COMMIT waits for a standby.
         let (connection, patience) = (&mut self.connection, transaction.patience * 3 / 2);
         let sent = || match is_first {
-            true => runtime.block_on(connection.begin(statements, patience)),
-            false => runtime.block_on(connection.go_on(statements, patience)),
+            true => self.runtime.block_on(connection.begin(statements, patience)),
+            false => self.runtime.block_on(connection.go_on(statements, patience)),
         };
         if Handle::try_current().is_err() {
             return sent();
@@ -184,14 +185,5 @@ impl Database for Postgres {
     fn query_all(&mut self, bulk: &Bulk, rows: Vec<Values>) -> Result<Vec<Row>, StoreError> {
         let Some(statement) = Statement::bulk(bulk, rows) else { return Ok(Vec::new()) };
         self.run_now(statement, bulk.one.starts_with("SELECT"))
-    }
-}
-
-impl Drop for Postgres {
-    fn drop(&mut self) {
-        // Unlike dropping it, this is allowed in async code.
-        if let Some(runtime) = self.runtime.take() {
-            runtime.shutdown_background();
-        }
     }
 }
