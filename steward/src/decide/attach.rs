@@ -172,13 +172,10 @@ impl Steward {
             old.members.retain(|member| *member != place);
         }
         if known {
-            let now = self.now;
             if let Some(ward) = self.ward_mut(id) {
                 (ward.shared_spec, ward.slot) = (shared_spec, slot);
-                if let Some(pending) = &mut ward.pending {
-                    pending.due.get_or_insert(now);
-                }
             }
+            self.release(id);
         } else {
             let rests = self.wards.get(id).map(|ward| ward.intent);
             self.cancel_pending(id);

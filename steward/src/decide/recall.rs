@@ -33,7 +33,7 @@ impl Steward {
                 }
             }
             let failures = ward.failures.as_deref().cloned().unwrap_or_default();
-            let (row, last) = failures.streak.row().unwrap_or_default();
+            let (row, last) = failures.streak.row();
             if ward.restarts > 0 || row > 0 {
                 let decided = vec![last; usize::try_from(row).unwrap_or_default().min(MOST_DECIDED)];
                 let recent = failures.restarts.times(now, PERIOD);

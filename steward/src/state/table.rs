@@ -82,17 +82,12 @@ impl Table {
             return place;
         }
         let id = ward.id.clone();
-        let place = match self.free.pop() {
-            Some(place) => {
-                self.wards[place as usize] = Some(ward);
-                place
-            }
-            None => {
-                self.wards.push(Some(ward));
-                self.pulsed.push(0);
-                u32::try_from(self.wards.len() - 1).unwrap_or(NO_PLACE)
-            }
-        };
+        let place = self.free.pop().unwrap_or_else(|| {
+            self.wards.push(None);
+            self.pulsed.push(0);
+            u32::try_from(self.wards.len() - 1).unwrap_or(NO_PLACE)
+        });
+        self.wards[place as usize] = Some(ward);
         let places = self.by_node.get(&id.node).map_or_default(Vec::as_slice);
         let at = places.partition_point(|place| self.by_name(*place, &id) == Ordering::Less);
         self.by_node.entry(id.node).or_default().insert(at, place);

@@ -4,22 +4,16 @@
 use std::time::Duration;
 
 use crate::{
-    timing::{NEVER, Nanos, nanos},
+    timing::{Nanos, nanos},
     types::{Backoff, Retry, Time},
 };
 
 /// How many failures in a row there were, and when the last restart was due.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Streak {
     failures: u32,
-    /// When the last restart was due. [`NEVER`] if there was none.
+    /// When the last restart was due. It means nothing while `failures` is 0.
     last: Nanos,
-}
-
-impl Default for Streak {
-    fn default() -> Self {
-        Self { failures: 0, last: NEVER }
-    }
 }
 
 impl Streak {
@@ -38,12 +32,12 @@ impl Streak {
     }
 
     /// How many failures there were in a row, and when the last restart was due.
-    pub(crate) fn row(&self) -> Option<(u32, Time)> {
-        (self.last != NEVER).then(|| (self.failures, Duration::from_nanos(self.last)))
+    pub(crate) fn row(&self) -> (u32, Time) {
+        (self.failures, Duration::from_nanos(self.last))
     }
 
     fn forget(&mut self, backoff: &Backoff, now: Time) {
-        if self.last == NEVER || now.saturating_sub(Duration::from_nanos(self.last)) > backoff.reset {
+        if now.saturating_sub(Duration::from_nanos(self.last)) > backoff.reset {
             self.failures = 0;
         }
     }
