@@ -3,14 +3,12 @@
 //! [`supervisor::Supervisor`] is the daemon. Nodes connect to it, and its steward restarts their wards.
 //! Clients find wards through its directory, and operators use its API.
 //!
-//! The modules `cli`, `config`, `console` and `serve` are the inside of the command `wardkeep`. They are hidden from
+//! The modules `cli`, `config` and `serve` are the inside of the command `wardkeep`. They are hidden from
 //! these pages, and can change in any release.
 #![forbid(unsafe_code)]
 
 #[doc(hidden)]
 pub mod cli;
-#[doc(hidden)]
-pub mod console;
 mod orphans;
 #[cfg(test)]
 mod reference;

@@ -7,7 +7,7 @@ use wardkeep::{
         self, Exit,
         args::{Command, Serve},
     },
-    console, serve,
+    serve,
 };
 use wardkeep_server::upgrade;
 
@@ -56,8 +56,6 @@ fn main() -> ExitCode {
         Command::Serve(Serve::EngineGuard) => run(serve::engine_guard()),
         Command::Up(args) => run(serve::up(args, cli.global, &cli.log)),
         Command::Proxy(args) => run(serve::proxy(args, cli.global, &cli.log)),
-        Command::Top => runtime.block_on(console::top(cli.global)),
-        Command::Web { port, open } => runtime.block_on(console::web(cli.global, port, open)),
         _ => runtime.block_on(cli::run(cli)),
     };
     // After Ctrl-C a thread may still wait for an answer to a prompt. Do not wait for it.

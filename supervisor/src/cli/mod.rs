@@ -1,8 +1,8 @@
 //! The operator's command line.
 //!
 //! Results go to stdout, and nothing else does. An error is one line on stderr and an [`Exit`] code. Every
-//! wait ends when the effect is seen, after `--timeout`, or at Ctrl-C. Only `events -f`, `requests -f` and `ward logs -f`
-//! have no timeout.
+//! wait ends when the effect is seen, after `--timeout`, or at Ctrl-C. Only `top`, `web`, `events -f`, `requests -f`
+//! and `ward logs -f` have no timeout.
 //!
 //! This folder has the arguments, and one file for each command. What the page and `top` need as well is in `operator`
 //! and `report`.
@@ -40,12 +40,13 @@ pub(crate) mod status;
 pub(crate) mod store;
 pub(crate) mod store_pointer;
 pub(crate) mod tls;
+mod top;
 mod upgrade;
 pub(crate) mod ward;
 
 use clap::{CommandFactory as _, FromArgMatches as _, error::ErrorKind, parser::ValueSource};
 use futures_util::future::LocalBoxFuture;
-use wardkeep_console::operator::session::Session;
+use wardkeep_console::{operator::session::Session, web};
 
 pub use crate::cli::args::Cli;
 use crate::cli::args::{Command, JobCommand, words};
@@ -100,6 +101,7 @@ pub fn run(cli: Cli) -> LocalBoxFuture<'static, Exit> {
         let ends_itself = match &cli.command {
             Command::Call(args) => args.each.is_some(),
             Command::Job(JobCommand::Add(args)) => args.each.is_some(),
+            Command::Top | Command::Web { .. } => true,
             _ => false,
         };
         let ended = tokio::select! {
@@ -115,14 +117,16 @@ pub fn run(cli: Cli) -> LocalBoxFuture<'static, Exit> {
 async fn dispatch(cli: Cli) -> Result<Exit, Failure> {
     let session = Session::new(&cli.global)?;
     match &cli.command {
-        Command::Up(_) | Command::Serve(_) | Command::Proxy(_) | Command::Top | Command::Web { .. } => {
-            Err(Failure::usage("`up`, `serve`, `proxy`, `top` and `web` have entry points of their own"))
+        Command::Up(_) | Command::Serve(_) | Command::Proxy(_) => {
+            Err(Failure::usage("`up`, `serve` and `proxy` have entry points of their own"))
         }
         Command::Status { all } => status::run(&session, *all).await,
         Command::Init => init::run(&session.out),
         Command::Down => down::run(&session).await,
         Command::Run(args) => one_off::run(args),
         Command::Graph => graph::run(&session).await,
+        Command::Top => Box::pin(top::run(session)).await.map(|()| Exit::Ok),
+        Command::Web { port, open } => Box::pin(web::run(session, *port, *open)).await.map(|()| Exit::Ok),
         Command::Node(command) => node::run(&session, command).await,
         Command::Ward(command) => ward::run(&session, command).await,
         Command::Group(command) => group::run(&session, command).await,

@@ -20,7 +20,7 @@ use wardkeep_report::{
     words::{Tone, job_counts},
 };
 
-use crate::console::top::screen::{Input, ORDERS, Screen, View};
+use crate::cli::top::screen::{Input, ORDERS, Screen, View};
 
 /// From this width on, figures have a chart of the last hour, of [`CHART`] characters.
 const WIDE: u16 = 140;
