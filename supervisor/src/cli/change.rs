@@ -35,29 +35,24 @@ pub(crate) struct Made {
     pub(crate) after: Option<Json>,
 }
 
-/// How many targets are changed at a time, and how long to pause between batches. The default is one at a
-/// time, without pauses.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Pace {
-    /// Targets per batch. 0 counts as 1.
-    pub(crate) batch: usize,
-    /// Between one batch and the next.
-    pub(crate) pause: Duration,
-}
-
 /// The change to make on all targets.
 pub(crate) struct Operation<'a> {
     pub(crate) action: &'a str,
     /// Verb for progress lines, such as "restarting".
     pub(crate) doing: &'a str,
     pub(crate) detach: bool,
-    pub(crate) pace: Pace,
+    pub(crate) targets: &'a [String],
+    /// The indices of the targets that are changed at the same time.
+    pub(crate) batches: Vec<Vec<usize>>,
+    /// Between one batch and the next.
+    pub(crate) pause: Duration,
 }
 
 impl<'a> Operation<'a> {
-    /// Changes one target at a time.
-    pub(crate) fn new(action: &'a str, doing: &'a str, change: &Change) -> Self {
-        Self { action, doing, detach: change.detach, pace: Pace::default() }
+    /// Changes one target at a time, without pauses.
+    pub(crate) fn new(action: &'a str, doing: &'a str, targets: &'a [String], change: &Change) -> Self {
+        let batches = (0..targets.len()).map(|i| vec![i]).collect();
+        Self { action, doing, detach: change.detach, targets, batches, pause: Duration::ZERO }
     }
 }
 
@@ -71,23 +66,9 @@ type Ended = Result<(Made, Duration), Failure>;
 pub(crate) async fn each(
     session: &Session,
     operation: Operation<'_>,
-    targets: &[String],
     make: impl AsyncFn(usize) -> Result<Made, Failure>,
 ) -> Result<Exit, Failure> {
-    let order = Vec::from_iter(0..targets.len());
-    let batches = order.chunks(operation.pace.batch.max(1)).map(<[_]>::to_vec).collect();
-    in_batches(session, operation, targets, batches, make).await
-}
-
-/// Like [`each`], with batches that the caller has chosen. They hold indices of targets.
-pub(crate) async fn in_batches(
-    session: &Session,
-    operation: Operation<'_>,
-    targets: &[String],
-    batches: Vec<Vec<usize>>,
-    make: impl AsyncFn(usize) -> Result<Made, Failure>,
-) -> Result<Exit, Failure> {
-    let Operation { action, doing, detach, pace: Pace { pause, .. } } = operation;
+    let Operation { action, doing, detach, targets, batches, pause } = operation;
     let (out, all) = (&session.out, targets.len());
     let start = |(number, i): (usize, usize)| {
         let place = if all > 1 { format!(" ({number} of {all})") } else { String::new() };

@@ -149,8 +149,8 @@ pub(crate) async fn run(session: &Session, command: &ConfigCommand) -> Result<Ex
     for (ward, nodes) in restarted_services(&fleet, &outcomes).into_iter().filter(|_| *trial) {
         Box::pin(deploy::ward(session, ward, nodes, change)).await?;
     }
-    let operation = Operation::new("apply_config", "configuring", change);
-    let exit = change::each(session, operation, &changing, async |i| {
+    let operation = Operation::new("apply_config", "configuring", &changing, change);
+    let exit = change::each(session, operation, async |i| {
         let target = &changing[i];
         let restarts =
             Vec::from_iter(fleet.wards.iter().filter(|it| it.node == *target && is_restarted(it, &outcomes)));

@@ -47,8 +47,9 @@ pub(crate) async fn run(session: &Session, command: &GroupCommand) -> Result<Exi
             let name = group_name(group).to_owned();
             let shown = format!("{name} ({})", group.members.join(" "));
             confirm(change, "start group", &[shown]).await?;
-            let operation = Operation::new("start_group", "starting group", change);
-            change::each(session, operation, std::slice::from_ref(&name), async |_| {
+            let operation =
+                Operation::new("start_group", "starting group", std::slice::from_ref(&name), change);
+            change::each(session, operation, async |_| {
                 let request = GroupRequest { detach: change.detach, ..group_request(&name, &change.reason) };
                 let outcome = session.ask(operator.clone().start_group(session.request(request))).await?;
                 let started = count(outcome.started.len(), "ward");

@@ -1,6 +1,8 @@
 //! Commands without `node` or `ward`: `restart x` runs `node restart` or `ward restart`, depending on what
 //! `x` is.
 
+use std::time::Duration;
+
 use wardkeep_console::operator::{
     exit::{Exit, Failure},
     resolve::{self, Subject},
@@ -14,7 +16,6 @@ use wardkeep_report::{
 
 use crate::cli::{
     args::{DrainLimit, ErrorCommand, GroupCommand, Target, Verb, WardTarget, list::OfNodes},
-    change::Pace,
     error, group, node,
     ward::{self, Action},
 };
@@ -44,9 +45,8 @@ pub(crate) async fn run(session: &Session, verb: &Verb) -> Result<Exit, Failure>
         Action::Start => ("start", "restart", "starts it again, through its launcher if it has one"),
         Action::Stop => ("stop", "drain", "takes it out of service"),
         _ => {
-            let restart = node::Action::Restart { keep_drain: false };
-            let drain = DrainLimit::default();
-            return node::change_nodes(session, restart, names, change, &drain, Pace::default()).await;
+            let restart = node::Action::Restart { keep_drain: false, batch: 1, pause: Duration::ZERO };
+            return node::change_nodes(session, restart, names, change, &DrainLimit::default()).await;
         }
     };
     let remedy = format!("`wardkeep node {instead} {}` {does}", quoted(&node));

@@ -32,13 +32,13 @@ use wardkeep_server::wire::EXTRA_STOP_TIME;
 use self::new_build::LocalProcess;
 use crate::cli::{
     args::{Change, DrainLimit, NodeCommand, list::ListArgs},
-    change::{self, Made, Operation, Pace, confirm},
+    change::{self, Made, Operation, confirm},
     documents,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
-    Restart { keep_drain: bool },
+    Restart { keep_drain: bool, batch: usize, pause: Duration },
     Drain,
     Undrain,
     Forget,
@@ -57,14 +57,15 @@ impl DrainLimit {
 /// # Errors
 /// Fails if the supervisor does not answer, if there is no such node, or if a change was refused or failed.
 pub(crate) async fn run(session: &Session, command: &NodeCommand) -> Result<Exit, Failure> {
-    let (none, mut pace) = (DrainLimit::default(), Pace::default());
+    let none = DrainLimit::default();
     let one = std::slice::from_ref;
     let (action, nodes, change, drain) = match command {
         NodeCommand::Ls(list) => return ls(session, list).await,
         NodeCommand::Show { node } => return show(session, node).await,
         NodeCommand::Restart { nodes, all: _, batch, pause, keep_drain, change, drain } => {
-            pace = Pace { batch: usize::from(*batch), pause: pause.unwrap_or_default() };
-            (Action::Restart { keep_drain: *keep_drain }, nodes.as_slice(), change, drain)
+            let pause = pause.unwrap_or_default();
+            let restart = Action::Restart { keep_drain: *keep_drain, batch: usize::from(*batch), pause };
+            (restart, nodes.as_slice(), change, drain)
         }
         NodeCommand::Drain { node, change, drain } => (Action::Drain, one(node), change, drain),
         NodeCommand::Undrain { node, change } => (Action::Undrain, one(node), change, &none),
@@ -74,7 +75,7 @@ pub(crate) async fn run(session: &Session, command: &NodeCommand) -> Result<Exit
         }
         NodeCommand::Forget { nodes, left: _, change } => (Action::Forget, nodes.as_slice(), change, &none),
     };
-    change_nodes(session, action, nodes, change, drain, pace).await
+    change_nodes(session, action, nodes, change, drain).await
 }
 
 async fn ls(session: &Session, list: &ListArgs) -> Result<Exit, Failure> {
@@ -112,7 +113,6 @@ pub(super) async fn change_nodes(
     wanted: &[String],
     change: &Change,
     drain: &DrainLimit,
-    pace: Pace,
 ) -> Result<Exit, Failure> {
     if !change.detach && session.timeout_is_given && drain.drain_timeout.is_some_and(|d| d >= session.timeout)
     {
@@ -137,14 +137,20 @@ pub(super) async fn change_nodes(
     };
     let shown: Vec<_> = nodes.iter().map(|node| describe(node, &fleet)).collect();
     confirm(change, &format!("{verb} node"), &shown).await?;
-    let operation = Operation { action: &format!("{verb}_node"), doing, detach: change.detach, pace };
+
+    let action_name = format!("{verb}_node");
     let names: Vec<_> = nodes.iter().map(|node| name_of(node).to_owned()).collect();
-    change::each(session, operation, &names, async |i| {
+    let mut operation = Operation::new(&action_name, doing, &names, change);
+    if let Action::Restart { batch, pause, .. } = action {
+        operation.batches = Vec::from_iter(0..names.len()).chunks(batch).map(<[_]>::to_vec).collect();
+        operation.pause = pause;
+    }
+    change::each(session, operation, async |i| {
         let (mut operator, node) = (operator.clone(), &names[i]);
         let waits = matches!(action, Action::Restart { .. }) && !change.detach;
         let session = session.granting(if waits { drain.time(&fleet, node) } else { Duration::ZERO });
         let request = session.request(NodeRequest {
-            keep_drain: action == Action::Restart { keep_drain: true },
+            keep_drain: matches!(action, Action::Restart { keep_drain: true, .. }),
             detach: change.detach,
             drain_timeout: drain.drain_timeout.map(duration),
             ..node_request(node, &change.reason)
@@ -237,7 +243,7 @@ fn describe(node: &Node, fleet: &Fleet) -> String {
 fn effect(action: Action, outcome: &NodeOutcome) -> Result<String, Failure> {
     let info = |node: &Node| node.info.clone().unwrap_or_default();
     let done = match (action, &outcome.before, &outcome.after) {
-        (Action::Restart { keep_drain }, Some(before), Some(after)) => {
+        (Action::Restart { keep_drain, .. }, Some(before), Some(after)) => {
             let mut line = restarted(&info(before), &info(after))?;
             if let cut_off @ [_, ..] = info(after).cut_off.as_slice() {
                 line +=

@@ -42,9 +42,9 @@ pub(super) async fn run(session: &Session, names: &[String], change: &Change) ->
         confirm(change, "upgrade", &targets).await?;
     }
 
-    let operation = Operation::new("upgrade", "upgrading", change);
+    let operation = Operation::new("upgrade", "upgrading", &targets, change);
     let knew_defaults = changed_defaults().is_some();
-    let exit = change::each(session, operation, &targets, async |index| {
+    let exit = change::each(session, operation, async |index| {
         let name = &targets[index];
         let request = session.request(node_request(name, &change.reason));
         let mut client = UpgradesClient::new(session.channel(&session.supervisor).await?);

@@ -156,9 +156,10 @@ pub(super) async fn change_wards(
     let change = &target.change;
     confirm(change, &format!("{verb} ward"), &wards.iter().map(describe).collect::<Vec<_>>()).await?;
     let action_name = format!("{verb}_ward");
-    let operation = Operation::new(&action_name, doing, change);
     let paths: Vec<_> = wards.iter().map(|ward| names::path(ward)).collect();
-    change::in_batches(session, operation, &paths, action.batches(&wards), async |i| {
+    let mut operation = Operation::new(&action_name, doing, &paths, change);
+    operation.batches = action.batches(&wards);
+    change::each(session, operation, async |i| {
         let mut operator = operator.clone();
         let (ward, path) = (wards[i], &paths[i]);
         let stops = !change.detach

@@ -46,8 +46,9 @@ pub(super) async fn run(
     confirm(change, "drain, revoke and forget node", &[describe(found, &fleet)]).await?;
 
     let request = || session.request(node_request(name, &change.reason));
-    let operation = Operation::new("remove_node", "removing", change);
-    change::each(session, operation, &[name.to_owned()], async |_| {
+    let targets = [name.to_owned()];
+    let operation = Operation::new("remove_node", "removing", &targets, change);
+    change::each(session, operation, async |_| {
         let mut operator = operator.clone();
         let mut line = format!("{name}: ");
         if is_reachable(&fleet, name) {
