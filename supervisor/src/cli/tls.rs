@@ -22,19 +22,11 @@ use wardkeep_tls::{
 };
 
 use crate::cli::{
-    args::{JoinArgs, StoreArgs, TlsCommand, TokenArgs},
+    args::{GrantArgs, JoinArgs, StoreArgs, TlsCommand, TokenArgs},
     store,
 };
 
 const DAY: Duration = Duration::from_hours(24);
-
-/// Whom a token is for.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Holder<'a> {
-    Role(&'a str),
-    /// `wardkeep up --join`.
-    Up,
-}
 
 /// Runs a subcommand of `tls`.
 ///
@@ -48,10 +40,7 @@ pub(crate) async fn run(session: &Session, command: &TlsCommand, store: &StoreAr
     };
     match command {
         TlsCommand::Init { name, lifetime, token } => init(session, file, name, *lifetime, token),
-        TlsCommand::Token { role, up, name, token: args } => {
-            let holder = if *up { Holder::Up } else { Holder::Role(role) };
-            token(session, file, holder, name.as_deref(), args, "")
-        }
+        TlsCommand::Token(args) => token(session, file, args, ""),
         TlsCommand::Ls => ls(session, file),
         TlsCommand::Revoke { id } => revoke(session, file, id),
         TlsCommand::Rotate { finish: false, .. } => {
@@ -114,36 +103,27 @@ fn init(
     };
     let state = format!("{state} {}. Back it up, and keep it secret.", file.path().display());
     let preamble = [state.as_str(), next].map(|line| session.out.paragraph(line, 0) + "\n").concat();
-    token(session, file, Holder::Role(Role::Node.name()), None, args, &preamble)
+    let for_node =
+        GrantArgs { role: Role::Node.name().to_owned(), up: false, name: None, token: args.clone() };
+    token(session, file, &for_node, &preamble)
 }
 
 /// Creates a token, and prints `preamble` and the command that uses it.
-fn token(
-    session: &Session,
-    file: &AuthorityFile,
-    holder: Holder<'_>,
-    name: Option<&str>,
-    args: &TokenArgs,
-    preamble: &str,
-) -> Result<Exit, Failure> {
+fn token(session: &Session, file: &AuthorityFile, args: &GrantArgs, preamble: &str) -> Result<Exit, Failure> {
+    let GrantArgs { role, up, name, token: args } = args;
     let ttl = args.ttl.unwrap_or(DAY);
     if !(Duration::from_secs(1)..=DAY * 366).contains(&ttl) {
         return Err(Failure::usage("--ttl must be between a second and a year"));
     }
     let until = SystemTime::now() + ttl;
-    let role = match holder {
-        Holder::Role(role) => role,
-        Holder::Up => Role::Node.name(),
-    };
-    let grant =
-        Grant { role: role.to_owned(), name: name.map(str::to_owned), until, reusable: args.ttl.is_some() };
+    let grant = Grant { role: role.clone(), name: name.clone(), until, reusable: args.ttl.is_some() };
     let token = change(file, |authority, _| {
         let token = if args.ephemeral {
             authority.ephemeral_token(grant, &actor())?
         } else {
             authority.token(grant, &actor())?
         };
-        if holder == Holder::Up {
+        if *up {
             authority.give_to_up(&token);
         }
         args.token_file.iter().try_for_each(|file| token.write(file)).map(|()| token.to_string())
@@ -152,11 +132,11 @@ fn token(
         Some(file) => (None, format!("--token-file {}", file.display())),
         None => (Some(token.clone()), token),
     };
-    let named = |flag| name.map_or_default(|name| format!(" {flag} {name}"));
-    let command = match holder {
-        Holder::Role(_) => format!("wardkeep join {argument}{}", named("--name")),
-        Holder::Up if token.is_some() => format!("wardkeep up --join {argument}{}", named("--node-name")),
-        Holder::Up => format!("wardkeep up {argument}{}", named("--node-name")),
+    let named = |flag| name.as_ref().map_or_default(|name| format!(" {flag} {name}"));
+    let command = match up {
+        false => format!("wardkeep join {argument}{}", named("--name")),
+        true if token.is_some() => format!("wardkeep up --join {argument}{}", named("--node-name")),
+        true => format!("wardkeep up {argument}{}", named("--node-name")),
     };
     let document =
         json!({ "schema": "wardkeep.tls-token/v1", "token": token, "command": command, "until": utc(until) });

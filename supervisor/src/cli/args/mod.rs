@@ -38,7 +38,7 @@ pub use crate::cli::args::{
     requests::RequestsArgs,
     serve::{JoiningArgs, LogArgs, LogFormat, ProxyArgs, Serve, ServeNode, ServeSupervisor, UpArgs},
     store::{StoreArgs, StoreCommand, TransferArgs},
-    tls::{JoinArgs, TlsCommand, TokenArgs},
+    tls::{GrantArgs, JoinArgs, TlsCommand, TokenArgs},
     ward::{LogsArgs, RunArgs, WardCommand, WardRestart, WardTarget},
     words::understood,
 };

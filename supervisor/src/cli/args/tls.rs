@@ -27,20 +27,7 @@ pub enum TlsCommand {
         after_help = "Examples:\n  wardkeep tls token --up\n  wardkeep tls token\n  wardkeep tls token --role operator --name eve\n  \
         wardkeep tls token --ttl 1h"
     )]
-    Token {
-        /// What the machine may do
-        #[arg(long, default_value = "node", value_parser = ["node", "client", "operator", "viewer", "proxy"])]
-        role: String,
-        /// For `wardkeep up --join`. The machine may also see the fleet, and call wards that have no `allow`
-        #[arg(long, conflicts_with_all = ["role", "ephemeral"])]
-        up: bool,
-        /// The only name that can join with it. It replaces a machine with that name [default: any free name]
-        #[arg(long)]
-        name: Option<String>,
-        /// How the token is used.
-        #[command(flatten)]
-        token: TokenArgs,
-    },
+    Token(GrantArgs),
     /// List certificates, and tokens that can still be used
     Ls,
     /// Revoke a token or a certificate
@@ -65,8 +52,25 @@ pub enum TlsCommand {
     Status,
 }
 
-/// How a new token is used.
+/// Arguments of `tls token`.
 #[derive(Args, Debug)]
+pub struct GrantArgs {
+    /// What the machine may do
+    #[arg(long, default_value = "node", value_parser = ["node", "client", "operator", "viewer", "proxy"])]
+    pub role: String,
+    /// For `wardkeep up --join`. The machine may also see the fleet, and call wards that have no `allow`
+    #[arg(long, conflicts_with_all = ["role", "ephemeral"])]
+    pub up: bool,
+    /// The only name that can join with it. It replaces a machine with that name [default: any free name]
+    #[arg(long)]
+    pub name: Option<String>,
+    /// How the token is used.
+    #[command(flatten)]
+    pub token: TokenArgs,
+}
+
+/// How a new token is used.
+#[derive(Args, Clone, Debug)]
 pub struct TokenArgs {
     /// Any number of machines can use the token for this long [default: one machine, within a day]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
