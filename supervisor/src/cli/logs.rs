@@ -18,7 +18,6 @@ use tonic::Request;
 use wardkeep_console::operator::{
     exit::{Exit, Failure},
     options::Format,
-    out::Out,
     output_text::{harmless, line_text},
     resolve,
     session::{CheckedChannel, Session},
@@ -71,24 +70,26 @@ pub(crate) async fn run(session: &Session, args: &LogsArgs) -> Result<Exit, Fail
         since: since(args.since.as_ref(), format::now(&fleet)),
         ..Default::default()
     };
-    let printer = Printer {
-        out: &session.out,
+    let logs = Logs {
+        session,
+        operator,
+        args,
         wanted,
         has_several_nodes: sources.iter().any(|it| it.node != sources[0].node).into(),
         width: sources.iter().map(|it| it.ward.len()).max().unwrap_or_default(),
     };
 
     if !args.follow {
-        return print(session, &operator, &printer, &sources).await;
+        return logs.print(&sources).await;
     }
     // Streams that are followed arrive in any order, so what is there already is merged first.
-    let mut next = BTreeMap::from_iter(sources.iter().map(|it| (it.clone(), printer.request(it))));
+    let mut next = BTreeMap::from_iter(sources.iter().map(|it| (it.clone(), logs.request(it))));
     if sources.len() > 1 {
-        let past = read(session, &operator, &printer, &sources).await?;
-        printer.show(past.dropped, past.lines.iter().map(|(source, line)| (*source, line)))?;
+        let past = logs.read(&sources).await?;
+        logs.show(past.dropped, &past.lines)?;
         next = past.next;
     }
-    follow_all(session, operator, args, &printer, next).await
+    logs.follow_all(next).await
 }
 
 /// The process wards with this name or with any, on the nodes that were asked for. There is at least one.
@@ -132,40 +133,6 @@ struct Past<'a> {
     next: BTreeMap<Source, WatchOutputRequest>,
 }
 
-async fn read<'a>(
-    session: &Session,
-    operator: &Operator,
-    printer: &Printer<'_>,
-    sources: &'a [Source],
-) -> Result<Past<'a>, Failure> {
-    let read = async |source: &'a Source| {
-        let mut operator = operator.clone();
-        (source, session.all(operator.watch_output(session.request(printer.request(source)))).await)
-    };
-    let mut answers = stream::iter(sources).map(read).buffered(READ_AT_ONCE);
-    let mut past = Past { lines: Vec::new(), dropped: 0, exit: Exit::Ok, next: BTreeMap::new() };
-    while let Some((source, pages)) = answers.next().await {
-        let pages = match pages {
-            Ok(pages) => pages,
-            Err(failure) => {
-                past.exit = printer.left_out(source, failure)?;
-                continue;
-            }
-        };
-        let request = past.next.entry(source.clone()).or_insert_with(|| printer.request(source));
-        for page in pages {
-            go_on_after(request, &page);
-            past.dropped += page.dropped;
-            past.lines.extend(page.lines.into_iter().map(|it| (source, it)));
-        }
-    }
-
-    if sources.len() > 1 {
-        past.lines.sort_by_key(|(_, line)| date(line.at));
-    }
-    Ok(past)
-}
-
 fn go_on_after(request: &mut WatchOutputRequest, page: &WardOutput) {
     if let Some(line) = page.lines.last() {
         request.after_sequence = line.sequence;
@@ -175,115 +142,6 @@ fn go_on_after(request: &mut WatchOutputRequest, page: &WardOutput) {
     request.boot_id.clone_from(&page.boot_id);
 }
 
-async fn print(
-    session: &Session,
-    operator: &Operator,
-    printer: &Printer<'_>,
-    sources: &[Source],
-) -> Result<Exit, Failure> {
-    let Past { lines, dropped, exit, .. } = read(session, operator, printer, sources).await?;
-    if printer.out.format != Format::Json {
-        return printer.show(dropped, lines.iter().map(|(source, line)| (*source, line))).map(|()| exit);
-    }
-
-    let ward = format::some(&printer.wanted.ward).map(|name| match sources {
-        [only] => format!("{}/{name}", only.node),
-        _ => name.to_owned(),
-    });
-    let lines = Vec::from_iter(lines.iter().map(|(source, line)| document(source, line)));
-    let document =
-        json!({ "schema": "wardkeep.output/v1", "ward": ward, "dropped": dropped, "lines": lines });
-    printer.out.json(&document).map(|()| exit)
-}
-
-/// Prints new lines until Ctrl-C, also those of wards that appear later.
-async fn follow_all(
-    session: &Session,
-    operator: Operator,
-    args: &LogsArgs,
-    printer: &Printer<'_>,
-    requests: BTreeMap<Source, WatchOutputRequest>,
-) -> Result<Exit, Failure> {
-    let start = |operator: &Operator, source: Source, request: WatchOutputRequest| {
-        let operator = operator.clone();
-        async move {
-            let ended = follow(session, operator, printer, &source, request).await;
-            (source, ended)
-        }
-    };
-    let mut followed = BTreeSet::from_iter(requests.keys().cloned());
-    let mut readers: FuturesUnordered<_> =
-        requests.into_iter().map(|(source, request)| start(&operator, source, request)).collect();
-    let mut lost = BTreeMap::new();
-    let look = || {
-        Box::pin(async {
-            if args.ward.as_ref().is_some_and(|name| name.contains('/')) {
-                pending::<()>().await;
-            }
-            sleep(LOOK_INTERVAL).await;
-            session.fleet().await
-        })
-    };
-
-    let name = format::some(&printer.wanted.ward);
-    let mut looking = look();
-    loop {
-        tokio::select! {
-            Some((source, ended)) = readers.next() => {
-                followed.remove(&source);
-                printer.left_out(&source, ended?)?;
-                lost.insert(source, timestamp(Utc::now()));
-            }
-            // The readers report it if the supervisor is away.
-            looked = &mut looking => {
-                looking = look();
-                let Ok((operator, fleet)) = looked else { continue };
-                for ward in chosen(&fleet, args, name).unwrap_or_default() {
-                    let source = Source::of(ward);
-                    let is_wanted = name.is_none_or(|name| source.ward == name);
-                    if is_wanted && find_node(&fleet, &ward.node).is_some_and(|node| node.attending) && followed.insert(source.clone()) {
-                        let request = printer.request(&source);
-                        let request = WatchOutputRequest { since: lost.remove(&source).or(request.since), ..request };
-                        if followed.iter().chain(lost.keys()).any(|it| it.node != source.node) {
-                            printer.has_several_nodes.set(true);
-                        }
-                        readers.push(start(&operator, source, request));
-                    }
-                }
-            }
-        }
-    }
-}
-
-/// Follows one ward, also over restarts of the supervisor. Returns why that has ended.
-///
-/// # Errors
-/// Fails if the lines cannot be printed.
-async fn follow(
-    session: &Session,
-    mut operator: Operator,
-    printer: &Printer<'_>,
-    source: &Source,
-    mut request: WatchOutputRequest,
-) -> Result<Failure, Failure> {
-    request.follow = true;
-    loop {
-        // The request has no deadline, because it would end the stream.
-        let opened = operator.watch_output(Request::new(request.clone())).await;
-        let mut can_print = true;
-        let followed = session.follow(opened, |page: WardOutput| {
-            go_on_after(&mut request, &page);
-            let lines = page.lines.iter();
-            printer.show(page.dropped, lines.map(|line| (source, line))).inspect_err(|_| can_print = false)
-        });
-        match followed.await {
-            Ok(lost) => (operator, _) = session.reconnect(&lost).await,
-            Err(failure) if can_print => return Ok(failure),
-            Err(failure) => return Err(failure),
-        }
-    }
-}
-
 fn document(source: &Source, line: &OutputLine) -> Json {
     let mut document = documents::output_line(line);
     document["node"] = source.node.as_str().into();
@@ -291,8 +149,11 @@ fn document(source: &Source, line: &OutputLine) -> Json {
     document
 }
 
-struct Printer<'a> {
-    out: &'a Out,
+/// Reads and prints the output of wards.
+struct Logs<'a> {
+    session: &'a Session,
+    operator: Operator,
+    args: &'a LogsArgs,
     /// Without a node. Its ward is empty if all are wanted.
     wanted: WatchOutputRequest,
     has_several_nodes: Cell<bool>,
@@ -300,7 +161,134 @@ struct Printer<'a> {
     width: usize,
 }
 
-impl Printer<'_> {
+impl Logs<'_> {
+    async fn read<'a>(&self, sources: &'a [Source]) -> Result<Past<'a>, Failure> {
+        let read = async |source: &'a Source| {
+            let mut operator = self.operator.clone();
+            let request = self.session.request(self.request(source));
+            (source, self.session.all(operator.watch_output(request)).await)
+        };
+        let mut answers = stream::iter(sources).map(read).buffered(READ_AT_ONCE);
+        let mut past = Past { lines: Vec::new(), dropped: 0, exit: Exit::Ok, next: BTreeMap::new() };
+        while let Some((source, pages)) = answers.next().await {
+            let pages = match pages {
+                Ok(pages) => pages,
+                Err(failure) => {
+                    past.exit = self.left_out(source, failure)?;
+                    continue;
+                }
+            };
+            let request = past.next.entry(source.clone()).or_insert_with(|| self.request(source));
+            for page in pages {
+                go_on_after(request, &page);
+                past.dropped += page.dropped;
+                past.lines.extend(page.lines.into_iter().map(|it| (source, it)));
+            }
+        }
+
+        if sources.len() > 1 {
+            past.lines.sort_by_key(|(_, line)| date(line.at));
+        }
+        Ok(past)
+    }
+
+    async fn print(&self, sources: &[Source]) -> Result<Exit, Failure> {
+        let Past { lines, dropped, exit, .. } = self.read(sources).await?;
+        if self.session.out.format != Format::Json {
+            return self.show(dropped, &lines).map(|()| exit);
+        }
+
+        let ward = format::some(&self.wanted.ward).map(|name| match sources {
+            [only] => format!("{}/{name}", only.node),
+            _ => name.to_owned(),
+        });
+        let lines = Vec::from_iter(lines.iter().map(|(source, line)| document(source, line)));
+        let document =
+            json!({ "schema": "wardkeep.output/v1", "ward": ward, "dropped": dropped, "lines": lines });
+        self.session.out.json(&document).map(|()| exit)
+    }
+
+    /// Prints new lines until Ctrl-C, also those of wards that appear later.
+    async fn follow_all(&self, requests: BTreeMap<Source, WatchOutputRequest>) -> Result<Exit, Failure> {
+        let start = |operator: &Operator, source: Source, request: WatchOutputRequest| {
+            let operator = operator.clone();
+            async move {
+                let ended = self.follow(operator, &source, request).await;
+                (source, ended)
+            }
+        };
+        let mut followed = BTreeSet::from_iter(requests.keys().cloned());
+        let mut readers: FuturesUnordered<_> =
+            requests.into_iter().map(|(source, request)| start(&self.operator, source, request)).collect();
+        let mut lost = BTreeMap::new();
+        let look = || {
+            Box::pin(async {
+                if self.args.ward.as_ref().is_some_and(|name| name.contains('/')) {
+                    pending::<()>().await;
+                }
+                sleep(LOOK_INTERVAL).await;
+                self.session.fleet().await
+            })
+        };
+
+        let name = format::some(&self.wanted.ward);
+        let mut looking = look();
+        loop {
+            tokio::select! {
+                Some((source, ended)) = readers.next() => {
+                    followed.remove(&source);
+                    self.left_out(&source, ended?)?;
+                    lost.insert(source, timestamp(Utc::now()));
+                }
+                // The readers report it if the supervisor is away.
+                looked = &mut looking => {
+                    looking = look();
+                    let Ok((operator, fleet)) = looked else { continue };
+                    for ward in chosen(&fleet, self.args, name).unwrap_or_default() {
+                        let source = Source::of(ward);
+                        let is_wanted = name.is_none_or(|name| source.ward == name);
+                        if is_wanted && find_node(&fleet, &ward.node).is_some_and(|node| node.attending) && followed.insert(source.clone()) {
+                            let request = self.request(&source);
+                            let request = WatchOutputRequest { since: lost.remove(&source).or(request.since), ..request };
+                            if followed.iter().chain(lost.keys()).any(|it| it.node != source.node) {
+                                self.has_several_nodes.set(true);
+                            }
+                            readers.push(start(&operator, source, request));
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    /// Follows one ward, also over restarts of the supervisor. Returns why that has ended.
+    ///
+    /// # Errors
+    /// Fails if the lines cannot be printed.
+    async fn follow(
+        &self,
+        mut operator: Operator,
+        source: &Source,
+        mut request: WatchOutputRequest,
+    ) -> Result<Failure, Failure> {
+        request.follow = true;
+        loop {
+            // The request has no deadline, because it would end the stream.
+            let opened = operator.watch_output(Request::new(request.clone())).await;
+            let mut can_print = true;
+            let followed = self.session.follow(opened, |page: WardOutput| {
+                go_on_after(&mut request, &page);
+                let lines = Vec::from_iter(page.lines.into_iter().map(|line| (source, line)));
+                self.show(page.dropped, &lines).inspect_err(|_| can_print = false)
+            });
+            match followed.await {
+                Ok(lost) => (operator, _) = self.session.reconnect(&lost).await,
+                Err(failure) if can_print => return Ok(failure),
+                Err(failure) => return Err(failure),
+            }
+        }
+    }
+
     fn request(&self, source: &Source) -> WatchOutputRequest {
         WatchOutputRequest { node: source.node.clone(), ward: source.ward.clone(), ..self.wanted.clone() }
     }
@@ -321,16 +309,12 @@ impl Printer<'_> {
         if label.is_empty() {
             return Err(failure);
         }
-        self.out.note(&format!("(no output from {}: {})", label.trim_end(), failure.message));
+        self.session.out.note(&format!("(no output from {}: {})", label.trim_end(), failure.message));
         Ok(failure.exit)
     }
 
-    fn show<'a>(
-        &self,
-        dropped: u64,
-        lines: impl Iterator<Item = (&'a Source, &'a OutputLine)>,
-    ) -> Result<(), Failure> {
-        let out = self.out;
+    fn show(&self, dropped: u64, lines: &[(&Source, OutputLine)]) -> Result<(), Failure> {
+        let out = &self.session.out;
         if dropped > 0 {
             out.note(&format!("({dropped} older lines have been discarded)"));
         }
