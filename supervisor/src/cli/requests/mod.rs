@@ -3,12 +3,10 @@
 pub(super) mod document;
 mod source;
 
-use std::{
-    collections::{BTreeSet, HashSet},
-    time::Duration,
-};
+use std::{collections::BTreeSet, time::Duration};
 
 use chrono::Utc;
+use hashlink::LruCache;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 use wardkeep_console::operator::{
@@ -40,6 +38,10 @@ const DEFAULT_LIMIT: u32 = 20;
 /// longer than that misses requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const OVERLAP: Duration = Duration::from_secs(2);
+
+/// With `-f`: how many IDs are remembered, so that queries that overlap print nothing twice.
+/// That is room for several full answers.
+const MAX_SEEN: usize = 10 * MAX_RECORDS;
 
 const SCHEMA: &str = "wardkeep.request/v1";
 
@@ -174,8 +176,8 @@ async fn follow(
     let newest = &first[first.len().saturating_sub(first_limit)..];
     print(out, newest, list.text(newest, out))?;
 
-    let mut seen = Seen::default();
-    seen.take_new(first);
+    let mut seen = LruCache::new(MAX_SEEN);
+    seen.extend(first.into_iter().map(|record| (record.id, ())));
     let mut is_away = false;
     let mut silent = 0;
     loop {
@@ -198,27 +200,11 @@ async fn follow(
             note_silence(out, silent);
         }
 
-        let new = seen.take_new(found.requests);
+        let mut new = found.requests;
+        new.retain(|record| seen.insert(record.id.clone(), ()).is_none());
         if new.len() == MAX_RECORDS {
             out.note("(too many requests to show them all; use a filter, or the access log)");
         }
         print(out, &new, list.text(&new, out))?;
-    }
-}
-
-/// The IDs of the latest requests that have been printed, in two generations.
-#[derive(Default)]
-struct Seen {
-    newer: HashSet<String>,
-    older: HashSet<String>,
-}
-
-impl Seen {
-    fn take_new(&mut self, mut records: Vec<RequestRecord>) -> Vec<RequestRecord> {
-        if self.newer.len() > 4 * MAX_RECORDS {
-            self.older = std::mem::take(&mut self.newer);
-        }
-        records.retain(|record| self.newer.insert(record.id.clone()) && !self.older.contains(&record.id));
-        records
     }
 }
