@@ -39,6 +39,11 @@ pub fn path(ward: &Ward) -> String {
     format!("{}/{}", ward.node, short_name(ward))
 }
 
+/// `node/ward`, or `node` if the ward is empty.
+pub fn node_or_path(node: &str, ward: &str) -> String {
+    if ward.is_empty() { node.to_owned() } else { format!("{node}/{ward}") }
+}
+
 /// The labels of a node, sorted: `a=1 b=2`.
 pub fn labels(info: &NodeInfo) -> String {
     let sorted: BTreeMap<_, _> = info.labels.iter().collect();

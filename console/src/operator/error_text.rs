@@ -9,6 +9,7 @@ use wardkeep_proto::{
 };
 use wardkeep_report::{
     format::{millis, one_line, quoted, short_duration, short_id, site, some},
+    names::node_or_path,
     words::code_name,
 };
 
@@ -176,11 +177,8 @@ fn place(error: &Error) -> String {
 pub(crate) fn stack(hops: &[Hop]) -> Table {
     let mut table = Table::new(["#", "MACHINE", "NODE/WARD", "ENTERED", "METHOD AND SITES"]);
     for (n, hop) in hops.iter().enumerate() {
-        let ward = match (hop.node.as_str(), hop.ward.as_str()) {
-            ("", _) => "(caller)".to_owned(),
-            (node, "") => node.to_owned(),
-            (node, ward) => format!("{node}/{ward}"),
-        };
+        let ward =
+            if hop.node.is_empty() { "(caller)".to_owned() } else { node_or_path(&hop.node, &hop.ward) };
         let entered = date(hop.entered_at).map(|at| at.format("%T%.3f").to_string());
         // For an error from elsewhere, the called method is also its only site. Do not show it twice.
         let sites = hop.sites.iter().map(site).filter(|site| *site != hop.method);

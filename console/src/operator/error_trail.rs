@@ -2,7 +2,7 @@
 
 use uuid::Uuid;
 use wardkeep_proto::{prefix, v1::Error};
-use wardkeep_report::format::one_line;
+use wardkeep_report::{format::one_line, names::node_or_path};
 
 use crate::operator::out::Out;
 
@@ -65,11 +65,7 @@ impl Step {
     /// "stock-1/stock (likely)".
     pub(crate) fn place(&self) -> String {
         let Error { machine, node, ward, .. } = &self.error;
-        let place = match (node.is_empty(), ward.is_empty()) {
-            (true, _) => machine.clone(),
-            (false, true) => node.clone(),
-            (false, false) => format!("{node}/{ward}"),
-        };
+        let place = if node.is_empty() { machine.clone() } else { node_or_path(node, ward) };
         one_line(&if self.is_likely { format!("{place} (likely)") } else { place })
     }
 

@@ -202,8 +202,8 @@ pub(crate) fn table(events: &[Event], out: &Out) -> Table {
 fn add(table: &mut Table, event: &Event, format: Format) {
     let place = match (event.node.as_str(), event.ward.as_str()) {
         ("", "") => "-".to_owned(),
-        (name, "") | ("", name) => name.to_owned(),
-        (node, ward) => format!("{node}/{ward}"),
+        ("", ward) => ward.to_owned(),
+        (node, ward) => names::node_or_path(node, ward),
     };
     let mut text = event.text.clone();
     // A restart carries the error that caused it. The ID is shown only once, with the failure itself.

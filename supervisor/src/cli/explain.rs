@@ -50,7 +50,7 @@ pub(crate) async fn run(session: &Session, args: &ExplainArgs) -> Result<Exit, F
         session.out.note(&format!("(from the newest {DEFAULT_EVENTS} events; for more, add --limit)"));
     }
     let about = |event: &Event| event.node == node && (ward.is_empty() || event.ward == ward);
-    let name = if ward.is_empty() { node.to_owned() } else { format!("{node}/{ward}") };
+    let name = names::node_or_path(node, ward);
     let subject = match found {
         Ok(subject) => Some(subject),
         // Only the history knows the name.
