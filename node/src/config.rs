@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tokio::task::spawn_blocking;
 use wardkeep_server::config_diff::Entry;
 use wardkeep_steward::GroupSpec;
 
@@ -28,9 +29,19 @@ impl NodeConfig {
         let wards: Vec<_> = self.wards.iter().collect();
         rules::checked_order(&wards, &self.groups).map(drop)
     }
+
+    pub(crate) fn replace_entry(&mut self, ward: &str, entry: &Entry) {
+        self.entries.iter_mut().filter(|it| it.is("ward", ward)).for_each(|it| it.clone_from(entry));
+    }
 }
 
 pub(crate) type Read = Arc<dyn Fn() -> Result<NodeConfig, String> + Send + Sync>;
+
+/// Reads the node's file, if it has one, on a thread where that may block.
+pub(crate) async fn read_again(read: Option<Read>) -> Result<Option<NodeConfig>, String> {
+    let Some(read) = read else { return Ok(None) };
+    spawn_blocking(move || read().map(Some)).await.map_err(|error| error.to_string())?
+}
 
 /// The configuration that is in effect, and how to read the file again.
 #[derive(Clone)]

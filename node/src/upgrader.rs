@@ -4,14 +4,13 @@ use std::time::Duration;
 
 use tokio::{
     sync::mpsc,
-    task::spawn_blocking,
     time::{Instant, sleep},
 };
 use wardkeep_proto::v1;
 use wardkeep_server::upgrade::{self, files::Manifest};
 
 use crate::{
-    config::Read,
+    config::{Read, read_again},
     control::{Obstacle, OwnerRequest, UpgradeStep, ask},
     node::{Node, NodeHandle},
 };
@@ -69,9 +68,7 @@ impl Upgrader {
         let asked_at = Instant::now();
         loop {
             let text = read_text()?;
-            let read = self.read.clone();
-            let file = spawn_blocking(move || read.map(|read| read()).transpose());
-            let file = file.await.map_err(|error| error.to_string())??;
+            let file = read_again(self.read.clone()).await?;
 
             let begin = |answer| OwnerRequest::Upgrade(UpgradeStep::Begin { file, asked_at, answer });
             match ask(&self.node.owner_requests, begin).await.ok_or(ENDED)? {

@@ -114,15 +114,14 @@ impl ControlLoop {
                 continue;
             }
             *ward = before;
-            let entries = self.setup.config.iter().flat_map(|file| &file.now.entries);
-            for entry in entries.filter(|it| it.is("ward", &name)) {
-                after
-                    .entries
-                    .iter_mut()
-                    .filter(|it| it.is("ward", &name))
-                    .for_each(|it| it.clone_from(entry));
-            }
             held_back.push(name);
+        }
+
+        for name in &held_back {
+            let entries = self.setup.config.iter().flat_map(|file| &file.now.entries);
+            for entry in entries.filter(|it| it.is("ward", name)) {
+                after.replace_entry(name, entry);
+            }
         }
         held_back
     }
@@ -245,12 +244,9 @@ impl ControlLoop {
                 && let Some(slot) = self.setup.host.slot(&name)
             {
                 let before = self.setup.host.services(slot).to_vec();
-                self.setup.host.describe(
-                    slot,
-                    ward.clone(),
-                    self.setup.routes.route(ward)?,
-                    restarts(&changes, &name) && !ward.runs_on_demand(),
-                );
+                let route = self.setup.routes.route(ward)?;
+                let is_outdated = restarts(&changes, &name) && !ward.runs_on_demand();
+                self.setup.host.describe(slot, ward.clone(), route, is_outdated);
                 self.setup.host.scale(slot);
                 self.reroute(slot, &before)?;
                 self.announce_ward(slot);
@@ -279,7 +275,8 @@ impl ControlLoop {
         if let Some(file) = &mut self.setup.config {
             file.now = after;
         }
-        self.applying = Some(Applying { command, changes, removing, held_back });
+        let answer = v1::ConfigAnswer { id: command, changes, held_back, ..Default::default() };
+        self.applying = Some(Applying { answer, removing });
         Ok(())
     }
 
@@ -314,18 +311,17 @@ impl ControlLoop {
                 None => drop(applying.removing.pop_front()),
             }
         }
-        let Some(Applying { command, changes, held_back, .. }) = self.applying.take() else { return };
-        let restarts = self.setup.host.outdated();
-        for change in &changes {
+        let Some(Applying { mut answer, .. }) = self.applying.take() else { return };
+        answer.restarts = self.setup.host.outdated();
+        for change in &answer.changes {
             tracing::info!(node = %self.name(), "configuration applied: {}", config_diff::sentence(change));
         }
-        for ward in &held_back {
+        for ward in &answer.held_back {
             tracing::warn!(node = %self.name(), "the changes of ward {ward} are not applied: they lead to a rejected release");
         }
         if self.setup.leadership.is_own() {
-            self.rolling_restart = restarts.iter().cloned().collect();
+            self.rolling_restart = answer.restarts.iter().cloned().collect();
         }
-        let answer = v1::ConfigAnswer { id: command, changes, restarts, held_back, ..Default::default() };
         self.send(Up::ConfigAnswer(answer));
     }
 

@@ -9,7 +9,7 @@ use wardkeep_proto::{
 };
 use wardkeep_server::{upgrade, wire};
 
-use crate::{control::ControlLoop, error::NodeError, ward::NextTry};
+use crate::{config::read_again, control::ControlLoop, error::NodeError, ward::NextTry};
 
 impl ControlLoop {
     /// Carries out a command. Refuses it if it comes from an old epoch, or from a supervisor that has not
@@ -56,21 +56,17 @@ impl ControlLoop {
         let host = &mut self.setup.host;
         Some(match kind {
             Some(Kind::Start(start)) => host.start(start.slot, start.after_incarnation),
-            Some(Kind::Stop(stop)) => host.stop_or_replace(
-                stop.slot,
-                stop.incarnation,
-                wire::to_duration(stop.grace),
-                stop.replaced,
-                stop.stalled,
-            ),
+            Some(Kind::Stop(stop)) => {
+                let grace = wire::to_duration(stop.grace);
+                host.stop_or_replace(stop.slot, stop.incarnation, grace, stop.replaced, stop.stalled)
+            }
             Some(Kind::Hold(hold)) => {
-                let held = match hold.released {
-                    true => host.release(hold.slot, hold.incarnation),
-                    false => {
-                        let retry =
-                            wire::to_duration(hold.retry_after).map(|after| NextTry::new(hold.tries, after));
-                        host.hold(hold.slot, hold.incarnation, hold.quarantined, retry)
-                    }
+                let held = if hold.released {
+                    host.release(hold.slot, hold.incarnation)
+                } else {
+                    let retry =
+                        wire::to_duration(hold.retry_after).map(|after| NextTry::new(hold.tries, after));
+                    host.hold(hold.slot, hold.incarnation, hold.quarantined, retry)
                 };
                 if hold.by_operator && held.is_ok() {
                     host.keep_stopped(hold.slot, true);
@@ -127,11 +123,7 @@ impl ControlLoop {
         let plan = self.setup.reexec.clone();
         self.restart_checks.spawn(async move {
             let tried = async {
-                if let Some(read) = read {
-                    tokio::task::spawn_blocking(move || read())
-                        .await
-                        .map_err(|error| error.to_string())??;
-                }
+                read_again(read).await?;
                 plan.try_out().await
             };
             (command, restart, tried.await)

@@ -240,10 +240,8 @@ pub(crate) struct ConfigRead {
 /// A configuration that is being applied. Wards are removed one after the other; then the command is
 /// answered.
 pub(crate) struct Applying {
-    pub(crate) command: u64,
-    pub(crate) changes: Vec<v1::ConfigChange>,
+    /// Without the wards that have to restart.
+    pub(crate) answer: v1::ConfigAnswer,
     /// Names of the wards that still have to be removed, in order.
     pub(crate) removing: VecDeque<String>,
-    /// Wards whose changes are left out.
-    pub(crate) held_back: Vec<String>,
 }

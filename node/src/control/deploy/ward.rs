@@ -146,11 +146,8 @@ impl ControlLoop {
         let name = &part.order.ward;
         let mut new = self.version(name)?;
         if let Some(file) = file {
-            let ward = file
-                .wards
-                .iter()
-                .find(|ward| ward.name() == name)
-                .ok_or("its file no longer has the ward")?;
+            let ward = file.wards.iter().find(|ward| ward.name() == name);
+            let ward = ward.ok_or("its file no longer has the ward")?;
             let entry = entry_of(&file, name);
             let changes = config_diff::diff(new.entry.as_slice(), entry.as_slice());
             config_diff::refusal(&changes).map_or(Ok(()), Err)?;
@@ -219,11 +216,8 @@ impl ControlLoop {
             new.releases.previous = Some(old);
             new.releases.deploy.clone_from(&part.order.deploy);
         }
-        part.images = self
-            .images(name)
-            .into_iter()
-            .chain(new.releases.good.get().and_then(|it| it.image()).map(str::to_owned))
-            .collect();
+        part.images = self.images(name);
+        part.images.extend(new.releases.good.get().and_then(|it| it.image()).map(str::to_owned));
         let rules = &new.ward.rules.deploy;
         part.report.accepted_changes = rules.accept_changes.iter().map(|kind| (*kind).into()).collect();
         part.report.release_command =
@@ -303,7 +297,7 @@ impl ControlLoop {
         }
         self.setup.host.review_releases(slot);
         if let Some((file, entry)) = self.setup.config.as_mut().zip(version.entry.as_ref()) {
-            file.now.entries.iter_mut().filter(|it| it.is("ward", name)).for_each(|it| it.clone_from(entry));
+            file.now.replace_entry(name, entry);
         }
         self.announce_ward(slot);
         self.order_pool(part, &version, Order::Roll)
