@@ -15,27 +15,21 @@ const MAX_FORGIVEN: Duration = Duration::from_secs(2);
 const REGAIN_DIVISOR: u32 = 4;
 
 /// See the [module](self).
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct ActiveTime {
     /// The time on this clock.
     pub(crate) total: Duration,
-    /// How long the clock may still stop.
-    allowance: Duration,
-}
-
-impl Default for ActiveTime {
-    fn default() -> Self {
-        Self { total: Duration::ZERO, allowance: MAX_FORGIVEN }
-    }
+    /// How much of the allowance is used up.
+    used: Duration,
 }
 
 impl ActiveTime {
     /// Accounts for `time` that has passed. `ran` says whether the runtime has run tasks in it.
     pub(crate) fn advance(&mut self, time: Duration, ran: bool) {
-        let forgiven = if ran { Duration::ZERO } else { time.min(self.allowance) };
+        let forgiven = if ran { Duration::ZERO } else { time.min(MAX_FORGIVEN - self.used) };
         let counts = time - forgiven;
         self.total += counts;
-        self.allowance = (self.allowance - forgiven + counts / REGAIN_DIVISOR).min(MAX_FORGIVEN);
+        self.used = (self.used + forgiven).saturating_sub(counts / REGAIN_DIVISOR);
     }
 }
 

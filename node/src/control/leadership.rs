@@ -22,6 +22,7 @@ const HISTORY: usize = 256;
 const LONGEST_TEXT: usize = 1_024;
 
 /// See the [module](self).
+#[derive(Default)]
 pub(crate) struct Leadership {
     node: NodeName,
     pub(crate) boot: u128,
@@ -42,6 +43,7 @@ pub(crate) struct Leadership {
 }
 
 /// Who is in charge.
+#[derive(Default)]
 enum Holder {
     Own(Box<Steward>),
     Supervisor {
@@ -49,22 +51,13 @@ enum Holder {
         lost_at: Option<Duration>,
     },
     /// The node is shutting down, and nothing may be started.
+    #[default]
     Nobody,
 }
 
 impl Leadership {
     pub(crate) fn new(node: NodeName, boot: u128, groups: Vec<GroupSpec>) -> Self {
-        Self {
-            node,
-            boot,
-            groups,
-            holder: Holder::Nobody,
-            epoch: 0,
-            grace: Duration::from_secs(2),
-            history: Vec::new(),
-            sequence: 0,
-            legacy: Default::default(),
-        }
+        Self { node, boot, groups, grace: Duration::from_secs(2), ..Self::default() }
     }
 
     /// The node's own steward, if it is in charge.
@@ -91,16 +84,13 @@ impl Leadership {
         let (groups, memory) = self.legacy.clone();
         let mut steward = Steward::new(config).with_retries().with_groups(groups).with_memory(memory);
         for (hosted, next) in hosted.iter().filter_map(|hosted| Some((hosted, hosted.next_try()?))) {
-            steward.expect_retry(
-                Member::Ward(WardId::new(self.node.clone(), hosted.ward.name())),
-                next.retry(now),
-            );
+            let ward = WardId::new(self.node.clone(), hosted.ward.name());
+            steward.expect_retry(Member::Ward(ward), next.retry(now));
         }
         self.holder = Holder::Own(Box::new(steward));
-        hosted
-            .iter()
-            .filter(|hosted| hosted.ward.has_rules())
-            .for_each(|hosted| self.set_rules(&hosted.ward));
+        for hosted in hosted.iter().filter(|hosted| hosted.ward.has_rules()) {
+            self.set_rules(&hosted.ward);
+        }
         let (node, groups) = (self.node.clone(), self.groups.clone());
         self.step(now, Event::NodeAttached { node, boot: self.boot, wards, groups })
     }

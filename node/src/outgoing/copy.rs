@@ -61,25 +61,20 @@ pub(super) struct Setback {
     pub(super) has_failed: bool,
     /// Empty if it has no error.
     pub(super) error_id: String,
-    pub(super) ids: RequestIds,
+    /// What the call has passed on of the request for which it was made.
+    pub(super) request_id: Option<Uuid>,
+    pub(super) trace_id: Option<String>,
     /// It explains an error already.
     pub(super) is_used: bool,
 }
 
-/// What a call has passed on of the request for which it was made.
-#[derive(Debug, Default)]
-pub(super) struct RequestIds {
-    pub(super) request: Option<Uuid>,
-    pub(super) trace: Option<String>,
-}
-
-impl RequestIds {
-    /// `None` if they do not tell.
-    fn are_of(&self, request: &RequestContext) -> Option<bool> {
-        if self.request == Some(request.request_id) {
+impl Setback {
+    /// Whether the call was made for this request. `None` if its IDs do not tell.
+    fn is_for(&self, request: &RequestContext) -> Option<bool> {
+        if self.request_id == Some(request.request_id) {
             return Some(true);
         }
-        Some(self.trace.as_deref()? == request.trace_id()?)
+        Some(self.trace_id.as_deref()? == request.trace_id()?)
     }
 }
 
@@ -191,9 +186,9 @@ impl CopyCalls {
         let is_quoted = |id: &str| !id.is_empty() && (error.id() == id || error.what().contains(id));
         let quoted = candidates.iter().position(|it| is_quoted(&it.error_id));
         let sure = quoted
-            .or_else(|| candidates.iter().position(|it| it.is_fault && it.ids.are_of(request) == Some(true)));
+            .or_else(|| candidates.iter().position(|it| it.is_fault && it.is_for(request) == Some(true)));
         // Each failure explains one error. Otherwise a few of them would excuse all errors of a busy copy.
-        let is_possible = |it: &&mut Setback| it.is_fault && !it.is_used && it.ids.are_of(request).is_none();
+        let is_possible = |it: &&mut Setback| it.is_fault && !it.is_used && it.is_for(request).is_none();
         let is_late = error.code() == wardkeep_proto::error::Code::DeadlineExceeded;
         let likely = || candidates.iter().position(|it| is_possible(it) && (is_late || it.has_failed));
         if let Some(index) = sure.or_else(likely) {

@@ -23,10 +23,7 @@ use wardkeep_proto::{
     protocol::{grpc::is_about_server, http::message::HttpReply},
 };
 
-use super::{
-    CopyCalls, Ending, Waiting, canary,
-    copy::{RequestIds, Setback},
-};
+use super::{CopyCalls, Ending, Waiting, canary, copy::Setback};
 use crate::{error::NodeError, results::Outcome};
 
 impl Observer for CopyCalls {
@@ -185,7 +182,8 @@ impl Call {
             is_fault,
             has_failed: outcome != Some(Outcome::Answered),
             error_id: error.map_or_default(|error| error.id().to_owned()),
-            ids: RequestIds { request: self.request_id, trace: trace.map(str::to_owned) },
+            request_id: self.request_id,
+            trace_id: trace.map(str::to_owned),
             is_used: false,
         });
     }

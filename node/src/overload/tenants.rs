@@ -197,24 +197,17 @@ struct Bucket {
 }
 
 impl Bucket {
-    fn new(rate: Rate, now: Duration) -> Self {
-        Self { rate, left: rate.amount, at: now }
-    }
-
     fn refill(&mut self, now: Duration) {
         let passed = now.saturating_sub(self.at).as_secs_f64() / self.rate.per.as_secs_f64();
         self.left = (self.left + passed * self.rate.amount).min(self.rate.amount);
         self.at = now;
     }
 
-    /// How much must be there before a call is admitted.
-    fn needed(&self) -> f64 {
-        if self.rate.unit == Unit::Calls { 1.0 } else { f64::MIN_POSITIVE }
-    }
-
     /// The time until a call is admitted; `None` if it is admitted now.
     fn wait(&self) -> Option<Duration> {
-        let missing = self.needed() - self.left;
+        // How much must be there before a call is admitted.
+        let needed = if self.rate.unit == Unit::Calls { 1.0 } else { f64::MIN_POSITIVE };
+        let missing = needed - self.left;
         let wait = missing / self.rate.amount * self.rate.per.as_secs_f64();
         (missing > 0.0).then(|| Duration::try_from_secs_f64(wait).unwrap_or(Duration::MAX))
     }
@@ -247,12 +240,13 @@ pub(crate) struct Tenant {
 
 impl Tenant {
     fn new(name: Arc<str>, limits: &TenantLimits, now: Duration) -> Self {
+        let full_bucket = |rate: &Rate| Bucket { rate: *rate, left: rate.amount, at: now };
         Self {
             in_queue: waiting::Tenant::new(&name, limits.share),
             name,
             concurrency: limits.concurrency,
             inside: AtomicUsize::new(0),
-            buckets: Mutex::new(limits.rates.iter().map(|rate| Bucket::new(*rate, now)).collect()),
+            buckets: Mutex::new(limits.rates.iter().map(full_bucket).collect()),
             refusal: Refusal::default(),
             is_metered: limits.rates.iter().any(|rate| rate.unit != Unit::Calls),
         }
@@ -270,21 +264,18 @@ impl Tenant {
         if let Some((wait, rate)) = full.max_by_key(|(wait, _)| *wait) {
             return Err(over(rate.to_string(), wait));
         }
-        buckets
-            .iter_mut()
-            .filter(|bucket| bucket.rate.unit == Unit::Calls)
-            .for_each(|bucket| bucket.left -= 1.0);
+        for bucket in buckets.iter_mut().filter(|bucket| bucket.rate.unit == Unit::Calls) {
+            bucket.left -= 1.0;
+        }
         self.inside.fetch_add(1, Relaxed);
         Ok(())
     }
 
     fn charge(&self, unit: Unit, amount: f64) {
         if self.is_metered {
-            self.buckets
-                .lock()
-                .iter_mut()
-                .filter(|bucket| bucket.rate.unit == unit)
-                .for_each(|it| it.left -= amount);
+            for bucket in self.buckets.lock().iter_mut().filter(|bucket| bucket.rate.unit == unit) {
+                bucket.left -= amount;
+            }
         }
     }
 

@@ -71,19 +71,16 @@ impl Inbound {
         self.passed(&envelope::first_part(head))
     }
 
+    /// Charges the tenant for a part of the request, and finds out which request this is.
+    ///
+    /// # Errors
+    /// Fails if the ward must not get it.
     fn passed(&mut self, data: &[u8]) -> Result<(), Status> {
         if let Some(tenant) = &self.tenant {
             tenant.passed(data.len());
         }
-        self.recognise(data)
-    }
 
-    /// Finds out which request this is.
-    ///
-    /// # Errors
-    /// Fails if the ward must not get it.
-    fn recognise(&mut self, part: &[u8]) -> Result<(), Status> {
-        let Some(found) = self.recogniser.as_mut().and_then(|recogniser| recogniser.read(part)) else {
+        let Some(found) = self.recogniser.as_mut().and_then(|recogniser| recogniser.read(data)) else {
             return Ok(());
         };
         self.recogniser = None;

@@ -275,10 +275,7 @@ impl Window {
     }
 
     fn sum(&self, now: Duration, of_last: Duration) -> Slice {
-        let mut sum = Slice::default();
-        let slices = self.closed.iter().filter(|(at, _)| now.saturating_sub(*at) < of_last);
-        slices.for_each(|(_, slice)| sum.merge(slice));
-        sum
+        self.latest(now, of_last, Duration::ZERO)
     }
 
     /// The calls of the `last` time, and earlier ones up to the age of `oldest` until there are [`FEW_CALLS`].
@@ -358,11 +355,8 @@ impl Results {
         caller: Option<Caller>,
         error: Option<&Error>,
     ) {
-        let at = self
-            .methods
-            .iter()
-            .position(|(name, _)| name == method)
-            .unwrap_or_else(|| self.place_for(method));
+        let known = self.methods.iter().position(|(name, _)| name == method);
+        let at = known.unwrap_or_else(|| self.place_for(method));
         let window = &mut self.methods[at].1;
         if outcome == Outcome::Failed && error.is_some_and(|error| error.as_proto().failed_call.is_some()) {
             window.excused += 1;

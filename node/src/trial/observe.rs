@@ -92,9 +92,8 @@ struct Observer<F: FnOnce(Ending)> {
     begun: Instant,
     deadline: Option<Instant>,
     keep: usize,
-    body: Option<Vec<u8>>,
-    metadata: HeaderMap,
-    http: Option<HttpReply>,
+    /// Without its status and its time.
+    ending: Ending,
     /// The status and the time of an HTTP reply, which are known before its body.
     at_head: Option<(Status, Duration)>,
     report: Option<F>,
@@ -104,23 +103,22 @@ impl<F: FnOnce(Ending)> Observer<F> {
     fn keep_metadata(&mut self, more: Option<&HeaderMap>) {
         if self.keep > 0 {
             for (key, value) in more.into_iter().flatten() {
-                self.metadata.append(key, value.clone());
+                self.ending.metadata.append(key, value.clone());
             }
         }
     }
 
     fn keep_data(&mut self, chunk: &[u8]) {
-        self.body.take_if(|kept| kept.len() + chunk.len() > self.keep);
-        if let Some(kept) = &mut self.body {
+        self.ending.body.take_if(|kept| kept.len() + chunk.len() > self.keep);
+        if let Some(kept) = &mut self.ending.body {
             kept.extend_from_slice(chunk);
         }
     }
 
     fn end(&mut self, status: Option<Status>) {
         if let Some(report) = self.report.take() {
-            let metadata = std::mem::take(&mut self.metadata);
             let took = self.at_head.map_or_else(|| self.begun.elapsed(), |(_, took)| took);
-            report(Ending { status, took, body: self.body.take(), metadata, http: self.http.take() });
+            report(Ending { status, took, ..std::mem::take(&mut self.ending) });
         }
     }
 }
@@ -143,24 +141,16 @@ pub(super) fn observed(
 ) -> BoxFuture<'static, Response<Body>> {
     let begun = Instant::now();
     let deadline = left.map(|left| begun + left);
-    let mut observer = Observer {
-        begun,
-        deadline,
-        keep,
-        body: Some(Vec::new()),
-        metadata: HeaderMap::new(),
-        http: None,
-        at_head: None,
-        report: Some(report),
-    };
+    let ending = Ending { body: Some(Vec::new()), ..Ending::default() };
+    let mut observer = Observer { begun, deadline, keep, ending, at_head: None, report: Some(report) };
     Box::pin(reply.map(move |mut reply| {
         observer.keep_metadata(Some(reply.headers()));
         let Some(status) = Status::of_head(reply.headers(), HttpReply::of(&reply)) else {
             return reply.map(|body| observed_body(body, observer));
         };
-        observer.http = if keep > 0 { HttpReply::of(&reply).cloned() } else { None };
-        match &observer.http {
-            Some(head) if head.is_subscription => observer.body = None,
+        observer.ending.http = if keep > 0 { HttpReply::of(&reply).cloned() } else { None };
+        match &observer.ending.http {
+            Some(head) if head.is_subscription => observer.ending.body = None,
             Some(_) => match whole_content(reply.body_mut()) {
                 Some(content) => observer.keep_data(&content),
                 None => {
