@@ -99,13 +99,10 @@ impl AttemptRegistry {
     pub(crate) fn withdraw(&self, name: AttemptKey) -> v1::AttemptEnd {
         let shard = self.shard(&name);
         let Some(attempt) = shard.in_flight.get(&name).cloned() else {
-            let unknown = v1::AttemptEnd { fate: v1::Fate::Unknown.into(), ..Default::default() };
-            return shard
-                .ended
-                .recent()
-                .iter()
-                .rfind(|ended| ended.name == name)
-                .map_or(unknown, |ended| ended.end);
+            return match shard.ended.recent().iter().rfind(|ended| ended.name == name) {
+                Some(ended) => ended.end,
+                None => v1::AttemptEnd { fate: v1::Fate::Unknown.into(), ..Default::default() },
+            };
         };
         // The call that this cancels may need the lock to unregister itself.
         drop(shard);
@@ -345,11 +342,9 @@ impl replica_server::Replica for Replica {
         let losers = request.metadata().as_ref().get(LOSERS);
         let losers: usize = losers.and_then(|it| it.to_str().ok()?.parse().ok()).unwrap_or_default();
         let named = request.into_inner().attempts;
-        if named.len() > MAX_PER_REQUEST {
-            let what = format!(
-                "{} attempts to withdraw in one request; the limit is {MAX_PER_REQUEST}",
-                named.len()
-            );
+        let count = named.len();
+        if count > MAX_PER_REQUEST {
+            let what = format!("{count} attempts to withdraw in one request; the limit is {MAX_PER_REQUEST}");
             return Err(Error::from(NodeError::BadRequest(what)).into());
         }
         let attempts = named.iter().enumerate().map(|(place, named)| {

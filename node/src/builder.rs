@@ -190,9 +190,8 @@ impl NodeBuilder {
         let wards: Result<Vec<_>, _> = self.wards.into_iter().map(with_route).collect();
         let wards = wards.map_err(NodeError::Misconfigured)?;
         let health = Health::default();
-        let calls = Arc::new(AttemptRegistry::default());
-        let attempts = calls.clone();
-        let replica = accepting_compressed!(ReplicaServer::new(Replica(calls.clone())));
+        let attempts = Arc::new(AttemptRegistry::default());
+        let replica = accepting_compressed!(ReplicaServer::new(Replica(attempts.clone())));
         let (owner_requests, inbox) = mpsc::channel(OWNER_REQUEST_QUEUE);
         let mut built_in = Services::new().with(health.clone()).with(replica);
         // Strangers must not learn the names of wards.
@@ -214,7 +213,7 @@ impl NodeBuilder {
             draining: draining.clone(),
             shadowed: shadowed.clone(),
             audience: Audience::Trusted,
-            calls,
+            calls: attempts.clone(),
             limits: call_limits.clone(),
             layered: None,
         };

@@ -83,12 +83,8 @@ impl Losers {
         let state = &mut *self.state.lock();
         self.is_answering.store(false, Relaxed);
         state.silence.take_if(|silence| now - silence.last > MEMORY);
-        let silence = state.silence.get_or_insert(Silence {
-            first: now,
-            last: now,
-            losers: 0,
-            in_vain: Duration::ZERO,
-        });
+        let beginning = Silence { first: now, last: now, losers: 0, in_vain: Duration::ZERO };
+        let silence = state.silence.get_or_insert(beginning);
         silence.last = now;
         silence.losers = silence.losers.saturating_add(1);
 

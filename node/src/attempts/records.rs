@@ -230,13 +230,8 @@ impl AttemptRegistry {
         let mut found = Vec::new();
         for shard in &self.shards {
             let shard = shard.lock();
-            found.extend(
-                shard
-                    .ended
-                    .all()
-                    .filter(|it| it.arrival.origin != Origin::Wardkeep && is_wanted(it))
-                    .cloned(),
-            );
+            let of_users = shard.ended.all().filter(|it| it.arrival.origin != Origin::Wardkeep);
+            found.extend(of_users.filter(|it| is_wanted(it)).cloned());
         }
         found.sort_by_key(|ended| Reverse(ended.during.end));
 
@@ -245,9 +240,7 @@ impl AttemptRegistry {
         };
         let matching =
             found.iter().map(|it| (it, it.record())).filter(|(_, record)| query::matches(query, record));
-        matching
-            .take(query::limit(query) * query::ATTEMPTS_PER_RECORD)
-            .map(|(it, record)| it.message(Some(record)))
-            .collect()
+        let limit = query::limit(query) * query::ATTEMPTS_PER_RECORD;
+        matching.take(limit).map(|(it, record)| it.message(Some(record))).collect()
     }
 }

@@ -15,7 +15,7 @@ impl NodeBuilder {
     /// Applies the rules of the supervisor here. Otherwise the node would start, and the supervisor would
     /// refuse each of its sessions.
     pub(super) fn check_settings(&self) -> Result<(), String> {
-        let v1::NodeInfo { name, machine, zone, labels, .. } = &self.info;
+        let v1::NodeInfo { name, uri, machine, zone, labels, .. } = &self.info;
         if let Some(own) = self.tls.as_ref().map(|tls| tls.identity()) {
             if own != Identity::new(own.domain(), Role::Node, name).map_err(|bad| bad.to_string())? {
                 return Err(format!(
@@ -23,10 +23,9 @@ impl NodeBuilder {
                      run `wardkeep join TOKEN --name {name}` with a token for a node"
                 ));
             }
-            if self.info.uri.starts_with("http://") {
+            if uri.starts_with("http://") {
                 return Err(format!(
-                    "node {name} has a certificate, so it must advertise https://, not {}",
-                    self.info.uri
+                    "node {name} has a certificate, so it must advertise https://, not {uri}"
                 ));
             }
         }
@@ -51,6 +50,7 @@ impl NodeBuilder {
 
     /// Fails if the node has more of something than a supervisor accepts.
     pub(super) fn check_counts(&self) -> Result<(), String> {
+        let name = &self.info.name;
         let services = self.wards.iter().map(|ward| ward.services().len()).max().unwrap_or_default();
         for (what, count, most) in [
             ("labels", self.info.labels.len(), wire::MOST_ENTRIES),
@@ -58,10 +58,7 @@ impl NodeBuilder {
             ("groups", self.groups.len(), wire::MOST_WARDS),
         ] {
             if count > most {
-                return Err(format!(
-                    "node {} has {count} {what}, and a supervisor accepts {most}",
-                    self.info.name
-                ));
+                return Err(format!("node {name} has {count} {what}, and a supervisor accepts {most}"));
             }
         }
         Ok(())

@@ -139,14 +139,11 @@ impl ControlLoop {
                 if self.setup.hooks.is_simulated { format!("{fleet}-{}", std::process::id()) } else { fleet };
             self.died = requests.open(name, &fleet, boot);
             let claim = session::claim(&supervisor, &self.setup.info, self.died.clone());
-            match shutdown.run_until_cancelled(claim).await {
-                None => return Ok(()),
-                Some(rules) => {
-                    if let Some(rules) = rules? {
-                        self.obey(rules);
-                        (self.died, is_answered) = (None, true);
-                    }
-                }
+            let Some(rules) = shutdown.run_until_cancelled(claim).await else { return Ok(()) };
+            if let Some(rules) = rules? {
+                self.obey(rules);
+                self.died = None;
+                is_answered = true;
             }
             self.session.spawn(session::keep(supervisor, self.setup.error_buffer.clone(), events));
         }
@@ -266,10 +263,8 @@ impl ControlLoop {
                 Some(Down::Command(command)) => self.handle_command(command),
                 Some(Down::ReadOutput(asked)) => self.output_requests.add(asked, self.now()),
                 Some(Down::FindAttempts(asked)) => {
-                    self.send(Up::Attempts(v1::FoundAttempts {
-                        id: asked.id,
-                        attempts: self.setup.attempts.find(&asked),
-                    }));
+                    let attempts = self.setup.attempts.find(&asked);
+                    self.send(Up::Attempts(v1::FoundAttempts { id: asked.id, attempts }));
                 }
                 Some(Down::Legacy(legacy)) => self.inherit(&legacy),
                 Some(Down::Rules(rules)) => self.obey(rules),
@@ -398,17 +393,13 @@ impl ControlLoop {
 
     fn drain(&mut self, on: bool) {
         let on_trial = self.setup.info.on_trial;
-        let (on, why) = (
-            on || on_trial,
-            if on_trial { "the node is on trial" } else { "the node is drained or stopping" },
-        );
+        let on = on || on_trial;
+        let why = if on_trial { "the node is on trial" } else { "the node is drained or stopping" };
         self.setup.draining.store(on, Relaxed);
         self.setup.host.home.outgoing.is_on_trial.store(on_trial, Relaxed);
         self.setup.health.set_problem(on.then_some(why));
-        for slot in self.setup.host.slots() {
-            if let Some(hosted) = self.setup.host.at(slot) {
-                self.show_health(slot, wire::state(hosted.phase));
-            }
+        for hosted in &self.setup.host.wards {
+            self.show_health(hosted.slot, wire::state(hosted.phase));
         }
         self.send(Up::DrainChange(v1::DrainChange { draining: on }));
         self.publish();

@@ -47,18 +47,15 @@ impl OutputRequests {
         };
         let mut answers = Vec::new();
         for (asked, _) in self.waiting.extract_if(.., is_due) {
-            match host
-                .output(asked.slot)
-                .filter(|tail| self.reads.len() < MAX_READS && tail.needs_disk(&asked))
-                .cloned()
-            {
-                Some(tail) => {
+            match host.output(asked.slot) {
+                Some(tail) if self.reads.len() < MAX_READS && tail.needs_disk(&asked) => {
+                    let tail = tail.clone();
                     self.reads.spawn_blocking(move || v1::Output {
                         id: asked.id,
                         ..tail.read_disk(&asked, PAGE_LIMITS)
                     });
                 }
-                None => answers.push(answer(host, &asked)),
+                _ => answers.push(answer(host, &asked)),
             }
         }
         answers

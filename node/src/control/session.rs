@@ -117,10 +117,8 @@ impl Supervisor {
         let (endpoint, connector) = match &tls {
             Some(tls) if addresses.are_encrypted().map_err(NodeError::Misconfigured)? => {
                 if dial.is_some() {
-                    return Err(NodeError::Misconfigured(
-                        "a node cannot have both TLS and a connector".to_owned(),
-                    )
-                    .into());
+                    let why = "a node cannot have both TLS and a connector";
+                    return Err(NodeError::Misconfigured(why.to_owned()).into());
                 }
                 (tls_endpoint(&first)?, addresses.learning_connector(tls.clone()))
             }
@@ -154,11 +152,8 @@ impl Supervisor {
                 TokioIo::new(io)
             }
         };
-        let channel = wardkeep_proto::tls::connected_channel(
-            &self.endpoint,
-            wardkeep_proto::tls::boxed(self.connector.clone().map_response(counted)),
-        )
-        .await?;
+        let connector = wardkeep_proto::tls::boxed(self.connector.clone().map_response(counted));
+        let channel = wardkeep_proto::tls::connected_channel(&self.endpoint, connector).await?;
         Ok((channel, received))
     }
 }

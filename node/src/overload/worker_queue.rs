@@ -40,12 +40,8 @@ impl WorkerQueue {
         default_deadline: Option<Duration>,
         observes: bool,
     ) -> Self {
-        let settings = QueueSettings {
-            limit: Limit::Adaptive,
-            workers: workers.into().map(|it| it.get().into()),
-            max_wait,
-            observes,
-        };
+        let workers = workers.into().map(|it| usize::from(it.get()));
+        let settings = QueueSettings { limit: Limit::Adaptive, workers, max_wait, observes };
         Self { queue: CallQueue::new(settings), default_deadline, has_nodes: Arc::default() }
     }
 
@@ -90,9 +86,8 @@ impl WorkerQueue {
         if permit.has_waited
             && let Some(timeout) = call.timeout
         {
-            request
-                .headers_mut()
-                .insert(GRPC_TIMEOUT, format_timeout(timeout.saturating_sub(arrived.elapsed())));
+            let left = timeout.saturating_sub(arrived.elapsed());
+            request.headers_mut().insert(GRPC_TIMEOUT, format_timeout(left));
         }
         let reply = send(request, permit.would_be_limited()).await?;
         let code = find_header(reply.headers(), &GRPC_STATUS).map(|it| Code::from_bytes(it.as_bytes()));

@@ -103,15 +103,10 @@ impl Arrived {
         } else {
             request.extensions().get().copied().map(Caller::Peer)
         };
+        let identity = access::identity(request).cloned();
         let call = Call {
             live,
-            parts: CallParts::new(
-                Arc::new(context),
-                access::identity(request).cloned(),
-                None,
-                attempt,
-                options,
-            ),
+            parts: CallParts::new(Arc::new(context), identity, None, attempt, options),
             span,
             layered,
             is_local,

@@ -311,13 +311,8 @@ struct DedupeWait {
 
 impl DedupeWait {
     fn new(reply_cache: &Arc<ReplyCache>, call: &Arc<Call>, run: Arc<SharedRun>, joined: bool) -> Self {
-        Self {
-            reply_cache: reply_cache.clone(),
-            call: call.clone(),
-            stage: run.stage.subscribe(),
-            run,
-            joined,
-        }
+        let stage = run.stage.subscribe();
+        Self { reply_cache: reply_cache.clone(), call: call.clone(), run, stage, joined }
     }
 
     async fn begins(&mut self) {

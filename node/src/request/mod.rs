@@ -202,13 +202,8 @@ impl Routing {
             }
             let tenants = self.limits.tenants();
             if HttpRequest::of(&request).is_none() && is_http(request.uri().path()) {
-                return Box::pin(envelope::serve(
-                    live,
-                    self.calls.clone(),
-                    tenants.clone(),
-                    arrived,
-                    request,
-                ));
+                let calls = self.calls.clone();
+                return Box::pin(envelope::serve(live, calls, tenants.clone(), arrived, request));
             }
             return serve(live, &self.calls, tenants.as_deref(), arrived, request);
         } else {

@@ -70,11 +70,8 @@ impl Call {
     /// Makes the headers or trailers with which the ward has ended the call well-formed, and counts the call.
     #[inline]
     pub(crate) fn check_end(&self, end: &mut HeaderMap) {
-        match self
-            .incarnation()
-            .place()
-            .check_reply_with(end, self.live.forwards(), |error| self.with_cause(error))
-        {
+        let place = self.incarnation().place();
+        match place.check_reply_with(end, self.live.forwards(), |error| self.with_cause(error)) {
             Some(error) => self.count_error(&error),
             None => self.count(Some(Outcome::Answered), None),
         }

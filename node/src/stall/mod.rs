@@ -111,10 +111,8 @@ impl Tracker {
             let thread = tracked.thread.load(Relaxed);
             if thread != 0 && tracked.is_asked.load(Relaxed) {
                 let asked = tracked.clone();
-                let stack =
-                    timeout_at(deadline, spawn_blocking(move || stacks::of_thread(&asked.thread, deadline)))
-                        .await;
-                blocking.push(match stack {
+                let stack = spawn_blocking(move || stacks::of_thread(&asked.thread, deadline));
+                blocking.push(match timeout_at(deadline, stack).await {
                     Ok(Ok(Some(stack))) => tracked.activity("blocks its thread", stack),
                     _ => tracked
                         .activity("blocks its thread, whose stack could not be taken", Frames::default()),

@@ -252,11 +252,8 @@ impl Tap {
             new_status,
             ..Default::default()
         };
-        self.count_certain(
-            sample,
-            field,
-            ["before this deploy", "now, also at the old release"].map(str::to_owned),
-        );
+        let excerpts = ["before this deploy", "now, also at the old release"].map(str::to_owned);
+        self.count_certain(sample, field, excerpts);
     }
 
     async fn confirm_differences(&self, sample: &Sample, new: &Ending, mut fields: Vec<FieldTrial>) {
@@ -281,11 +278,8 @@ impl Tap {
             if !self.can_ask_old(&sample.request) {
                 continue;
             }
-            if self
-                .ask(Asked::Old(2 * turn + 1), &sample.request)
-                .await
-                .is_none_or(|it| it.status != sample.old.status)
-            {
+            let again = self.ask(Asked::Old(2 * turn + 1), &sample.request).await;
+            if again.is_none_or(|it| it.status != sample.old.status) {
                 self.state.lock().shadow.of(&sample.method).refuted_failures += 1;
                 return;
             }
@@ -347,13 +341,8 @@ impl Tap {
         let matters = |name: &str| {
             name.strip_suffix(SHAPE).is_none_or(|of| findings.get(of) != Some(&Finding::Difference))
         };
-        Some(
-            findings
-                .iter()
-                .filter(|(name, _)| matters(name))
-                .map(|(name, finding)| (field(name), *finding))
-                .collect(),
-        )
+        let relevant = findings.iter().filter(|(name, _)| matters(name));
+        Some(relevant.map(|(name, finding)| (field(name), *finding)).collect())
     }
 
     fn has_writes_since(&self, time: Instant) -> bool {
@@ -409,11 +398,8 @@ impl Tap {
         let mut varying = BTreeSet::new();
         for _ in 0..REPEATS {
             if !open.iter().all(|name| replies::covers(&varying, name)) {
-                varying.extend(self.differing(
-                    sample,
-                    new,
-                    &self.answer(Asked::Candidate, &sample.request).await?,
-                ));
+                let again = self.answer(Asked::Candidate, &sample.request).await?;
+                varying.extend(self.differing(sample, new, &again));
             }
         }
         let finding =

@@ -77,10 +77,8 @@ pub(crate) async fn first_failure(copies: Arc<Copies>, pages: Vec<HttpRequest>) 
         for attempt in 1..=TRIES {
             let Some(how) = failure(&copies, page).await else { break };
             if attempt == TRIES {
-                return Some(format!(
-                    "{} has worked before, and now gets {how}",
-                    routes::display(&page.route())
-                ));
+                let route = page.route();
+                return Some(format!("{} has worked before, and now gets {how}", routes::display(&route)));
             }
             sleep(PAUSE).await;
         }

@@ -42,10 +42,8 @@ impl ControlLoop {
     }
 
     fn release_command_of(&self, order: &v1::TrialOrder) -> Option<&watch::Receiver<State>> {
-        self.release_commands
-            .get(&order.ward)
-            .filter(|(deploy, _)| *deploy == order.deploy)
-            .map(|(_, state)| state)
+        let (deploy, state) = self.release_commands.get(&order.ward)?;
+        (*deploy == order.deploy).then_some(state)
     }
 
     pub(super) fn has_run_release_command(&self, order: &v1::TrialOrder) -> bool {
