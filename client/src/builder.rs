@@ -25,16 +25,16 @@ use wardkeep_proto::{
 use wardkeep_transport::{
     call::{KnownMethods, Settings, Shared, body},
     connection::{
-        AnyChannel, BoxError, Connect, ConnectHttp, Dialer, HttpServer, Pool, Tasks, endpoint::Pings,
+        AnyChannel, BoxError, Connect, ConnectHttp, Dialer, HttpServer, Pool, StatusChannel, Tasks,
+        endpoint::Pings,
     },
     members::{ChannelShared, Members},
-    records::FindRecords,
 };
 
 use crate::{
     CallObserver, ConfigError, Member, Replicated, WellFormedLayer,
     error_reports::ErrorReports,
-    record_queries::answer_queries,
+    record_queries::{FindRecords, answer_queries},
     roster::{
         Roster,
         directory::Follower,
@@ -50,6 +50,7 @@ pub struct ReplicatedBuilder {
     directory: Option<(String, String)>,
     stored_directory: v1::DirectoryView,
     is_joined_entrance: bool,
+    find_records: Option<FindRecords>,
     dial: Option<Connector>,
     tls: Option<Arc<dyn Tls>>,
     member_tls: Option<Arc<dyn ClientTls>>,
@@ -374,7 +375,7 @@ impl ReplicatedBuilder {
     /// For a proxy: lets the supervisor of the directory ask for the records of its requests.
     #[doc(hidden)]
     pub fn records(mut self, find: FindRecords) -> Self {
-        self.settings.find_records = Some(find);
+        self.find_records = Some(find);
         self
     }
 
@@ -404,37 +405,28 @@ impl ReplicatedBuilder {
         let supervisors = Supervisors::parse(&uri)?;
         let stored = std::mem::take(&mut self.stored_directory);
         let is_joined_entrance = self.is_joined_entrance;
+        let find_records = self.find_records.take();
         let reports = Arc::new(ErrorReports::default());
         let replicated =
             Replicated { errors: Some((reports.clone(), reports.clone().recorder())), ..self.assemble() };
         let Shared { members, tasks, .. } = &*replicated.shared;
-        let (address, dialer) =
-            (supervisors.first().clone(), members.channel_shared.dialer.for_supervisors(supervisors));
-        let pool = Arc::new(Pool::new(address.clone(), dialer.clone()));
-        let for_errors = tower::service_fn(move |request| {
-            let pool = pool.clone();
-            async move { pool.stream(Pings::Quick).await?.send(request)?.await }
-        });
-        let for_errors = WellFormedLayer::of(&uri).quiet().layer(for_errors);
+
+        let address = supervisors.first().clone();
+        let dialer = members.channel_shared.dialer.for_supervisors(supervisors);
+        let new_pool = move || Arc::new(Pool::new(address.clone(), dialer.clone()));
+
+        let pool = new_pool();
+        let for_errors = to_supervisor(&uri, move || pool.clone());
         tasks.run(reports.clone().send_proxy_reports(for_errors.clone()));
-        if let Some(find) = replicated.shared.settings.find_records.clone() {
+        if let Some(find) = find_records {
             tasks.run(answer_queries(for_errors.clone(), find, replicated.members()));
         }
         tasks.run(reports.send(for_errors, uri.clone()));
-        let channel = tower::service_fn(move |request| {
-            // Each watch has a connection of its own, because another supervisor may be the best by now.
-            let pool = Arc::new(Pool::new(address.clone(), dialer.clone()));
-            async move { pool.stream(Pings::Quick).await?.send(request)?.await }
-        });
-        let follower = Follower {
-            // The follower itself logs when the directory cannot be reached.
-            channel: WellFormedLayer::of(&uri).quiet().layer(channel),
-            uri,
-            service,
-            roster: replicated.roster.clone(),
-            stored,
-            is_joined_entrance,
-        };
+
+        // Each watch has a connection of its own, because another supervisor may be the best by now.
+        let channel = to_supervisor(&uri, new_pool);
+        let roster = replicated.roster.clone();
+        let follower = Follower { channel, uri, service, roster, stored, is_joined_entrance };
         if !tasks.run(follower.follow()) {
             return Err(ConfigError::NoRuntime.into());
         }
@@ -538,6 +530,15 @@ impl ReplicatedBuilder {
         };
         Replicated { shared: Arc::new(shared), roster, errors: None, _stop }
     }
+}
+
+/// A channel whose calls each take a stream from `pool()`. It is quiet, because the [`Follower`] logs when the supervisor is away.
+fn to_supervisor(uri: &str, pool: impl Fn() -> Arc<Pool> + Clone + Send + Sync + 'static) -> StatusChannel {
+    let send = tower::service_fn(move |request| {
+        let pool = pool();
+        async move { pool.stream(Pings::Quick).await?.send(request)?.await }
+    });
+    StatusChannel::new(WellFormedLayer::of(uri).quiet().layer(send))
 }
 
 /// The settings of a [`Replicated`] channel as a tower layer. It wraps a list of members, each with a channel

@@ -3,13 +3,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use http::{Request, Response};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},
 };
-use tonic::{Code, Status, body::Body};
-use tower::Service;
+use tonic::{Code, Status};
 use wardkeep_proto::{
     Error,
     context::Recorder,
@@ -17,9 +15,7 @@ use wardkeep_proto::{
     sync::Mutex,
     v1::{ErrorRecords, Proxy, operator_client::OperatorClient},
 };
-use wardkeep_transport::connection::BoxError;
-
-use crate::WellFormedChannel;
+use wardkeep_transport::connection::StatusChannel;
 
 /// Pause after each message, so that a flood of errors does not become a flood of calls. Nodes report as often.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -57,10 +53,7 @@ impl ErrorReports {
     }
 
     /// Sends errors as they come. `uri` is the supervisor's address, for messages.
-    pub(crate) async fn send<S>(self: Arc<Self>, channel: WellFormedChannel<S>, uri: String)
-    where
-        S: Service<Request<Body>, Response = Response<Body>, Error: Into<BoxError>, Future: Send + 'static>,
-    {
+    pub(crate) async fn send(self: Arc<Self>, channel: StatusChannel, uri: String) {
         let mut supervisor = OperatorClient::new(channel);
         loop {
             let message = self.next().await;
@@ -87,10 +80,7 @@ impl ErrorReports {
     }
 
     /// Sends the reports of a proxy. One that does not arrive is not repeated, because the next one follows soon.
-    pub(crate) async fn send_proxy_reports<S>(self: Arc<Self>, channel: WellFormedChannel<S>)
-    where
-        S: Service<Request<Body>, Response = Response<Body>, Error: Into<BoxError>, Future: Send + 'static>,
-    {
+    pub(crate) async fn send_proxy_reports(self: Arc<Self>, channel: StatusChannel) {
         let mut supervisor = OperatorClient::new(channel);
         let mut reports = self.proxy.subscribe();
         while reports.changed().await.is_ok() {

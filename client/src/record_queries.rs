@@ -3,32 +3,31 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::stream;
-use http::{Request, Response};
 use tokio::{
     sync::{mpsc, watch},
     time::sleep,
 };
-use tonic::{Status, body::Body};
-use tower::Service;
-use wardkeep_proto::v1::requests_client::RequestsClient;
-use wardkeep_transport::{connection::BoxError, records::FindRecords};
+use tonic::Status;
+use wardkeep_proto::v1::{RequestList, RequestQuery, requests_client::RequestsClient};
+use wardkeep_transport::connection::StatusChannel;
 
 use crate::{
-    Member, WellFormedChannel,
+    Member,
     error_reports::{REFUSED_PAUSE, is_refusal},
 };
 
 /// Pause after the supervisor could not be reached. A proxy reports as often.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
+/// Finds records. The members say which ward has which service.
+pub(crate) type FindRecords = Arc<dyn Fn(&RequestQuery, &[Member]) -> RequestList + Send + Sync>;
+
 /// Answers the queries of whichever supervisor leads.
-pub(crate) async fn answer_queries<S>(
-    channel: WellFormedChannel<S>,
+pub(crate) async fn answer_queries(
+    channel: StatusChannel,
     find: FindRecords,
     members: watch::Receiver<Arc<[Member]>>,
-) where
-    S: Service<Request<Body>, Response = Response<Body>, Error: Into<BoxError>, Future: Send + 'static>,
-{
+) {
     let mut supervisor = RequestsClient::new(channel);
     loop {
         let answering = async {

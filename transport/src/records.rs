@@ -1,15 +1,11 @@
 //! What a channel and the records of a proxy know of each other.
 
-use std::sync::Arc;
-
 use tokio::time::Instant;
 use uuid::Uuid;
 use wardkeep_proto::{
     requests::Attempt,
-    v1::{NotHedged, RequestList, RequestQuery, WouldHave},
+    v1::{NotHedged, WouldHave},
 };
-
-use crate::Member;
 
 /// What a channel has done with a call.
 pub struct SentCall {
@@ -32,6 +28,3 @@ pub trait RecordCall: Send + Sync {
     /// Called when a call has its result, or has been dropped.
     fn sent(&self, call: SentCall);
 }
-
-/// Finds records. The members say which ward has which service.
-pub type FindRecords = Arc<dyn Fn(&RequestQuery, &[Member]) -> RequestList + Send + Sync>;

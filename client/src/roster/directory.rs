@@ -3,23 +3,22 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use http::{Request, Response};
 use tokio::{
     sync::watch,
     time::{Instant, timeout},
 };
-use tonic::{Status, body::Body};
-use tower::{Service, retry::backoff::Backoff as _};
+use tonic::Status;
+use tower::retry::backoff::Backoff as _;
 use wardkeep_proto::{
     Error,
     endpoint::reconnect_backoff,
     patterns::ANY_SERVICE,
     v1::{self, DirectoryView, WatchDirectoryRequest, directory_client::DirectoryClient},
 };
-use wardkeep_transport::connection::BoxError;
+use wardkeep_transport::connection::StatusChannel;
 
 use super::{Roster, listing::Listing, nodes::ask_those_in_doubt};
-use crate::{Member, WellFormedChannel};
+use crate::Member;
 
 /// A directory sends its first view as soon as it accepts a watch. After this time, the watch is started
 /// again.
@@ -30,8 +29,8 @@ const EMPTY_VIEW_DELAY: Duration = Duration::from_secs(3);
 /// After this time without a directory, all nodes are asked. So its restart does not make all clients ask all nodes.
 const LOST_AFTER: Duration = Duration::from_secs(1);
 
-pub(crate) struct Follower<S> {
-    pub(crate) channel: WellFormedChannel<S>,
+pub(crate) struct Follower {
+    pub(crate) channel: StatusChannel,
     /// The directory's address, for messages.
     pub(crate) uri: String,
     /// Full name of the gRPC service that members must offer. If empty, all members match.
@@ -43,11 +42,7 @@ pub(crate) struct Follower<S> {
     pub(crate) is_joined_entrance: bool,
 }
 
-impl<S> Follower<S>
-where
-    S: Service<Request<Body>, Response = Response<Body>, Error: Into<BoxError>, Future: Send>,
-    S: Clone + Send + Sync + 'static,
-{
+impl Follower {
     /// Runs until the channel leaves the directory.
     pub(crate) async fn follow(mut self) {
         let listing = watch::Sender::new(Listing::from_stored(std::mem::take(&mut self.stored.members)));
@@ -106,12 +101,7 @@ where
                 listing.send_if_modified(Listing::lose_directory);
             }
             let why = Error::from_status(&ended).to_string();
-            let why_none = format!("cannot watch the directory {}: {why}", self.uri);
-            self.roster.change(|list| {
-                list.directory = Some(why_none);
-                self.roster.source.send_replace(list.source());
-                false
-            });
+            self.set_why_none(format!("cannot watch the directory {}: {why}", self.uri));
             if !std::mem::replace(&mut away, true) {
                 tracing::warn!(
                     directory = self.uri,
@@ -152,12 +142,14 @@ where
             "" => "no member".to_owned(),
             service => format!("no member that offers {service}"),
         };
-        let why_none = format!("the directory {} knows {whom}", self.uri);
-        self.roster.change(|list| {
-            list.directory = Some(why_none);
-            self.roster.source.send_replace(list.source());
-            false
-        });
+        self.set_why_none(format!("the directory {} knows {whom}", self.uri));
         listing.send_modify(|listing| listing.take_view(view.members, is_first_of_watch));
+    }
+
+    /// Sets what calls are told if there is no member for them.
+    fn set_why_none(&self, why_none: String) {
+        let mut list = self.roster.list.lock();
+        list.directory = Some(why_none);
+        self.roster.source.send_replace(list.source());
     }
 }

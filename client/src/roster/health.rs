@@ -13,9 +13,8 @@ use http::uri::PathAndQuery;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tonic::{Code, Request, Status, client::Grpc};
 use tonic_prost::ProstCodec;
-use tower::{ServiceExt as _, util::BoxService};
 use wardkeep_balance::endpoint::Condition;
-use wardkeep_proto::{affinity::MAX_SILENCE, checked::Checked, text::clean};
+use wardkeep_proto::{affinity::MAX_SILENCE, text::clean};
 use wardkeep_transport::members::Endpoint;
 
 use super::{Roster, checks::Health};
@@ -174,7 +173,7 @@ async fn check(link: &Arc<Endpoint>, service: &str, before: Health) -> Option<(H
 
 /// The request is encoded like a `google.protobuf.StringValue`, and the reply like an `Int32Value`.
 async fn ask(link: &Arc<Endpoint>, service: &str) -> Result<i32, Status> {
-    let mut grpc = Grpc::new(BoxService::new(Checked(link.channel()).map_err(Status::from_error)));
+    let mut grpc = Grpc::new(link.checked_channel());
     grpc.ready().await?;
     let path = PathAndQuery::from_static("/grpc.health.v1.Health/Check");
     Ok(grpc.unary(Request::new(service.to_owned()), path, ProstCodec::default()).await?.into_inner())

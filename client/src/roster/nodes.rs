@@ -12,12 +12,7 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep_until, timeout},
 };
-use tonic::Status;
-use tower::{ServiceExt as _, util::BoxService};
-use wardkeep_proto::{
-    checked::Checked,
-    v1::{self, offers_client::OffersClient},
-};
+use wardkeep_proto::v1::{self, offers_client::OffersClient};
 use wardkeep_transport::members::{Endpoint, Members};
 
 use super::listing::{Answer, Listing};
@@ -93,8 +88,7 @@ async fn ask(link: Arc<Endpoint>, serves_offers: bool) -> Answer {
         if !serves_offers {
             return link.is_alive().await.then_some(Answer::Alive);
         }
-        let channel = link.custom.clone().unwrap_or_else(|| link.channel());
-        let mut client = OffersClient::new(BoxService::new(Checked(channel).map_err(Status::from_error)));
+        let mut client = OffersClient::new(link.checked_channel());
         let own = client.get_offers(v1::GetOffersRequest {}).await.ok()?;
         Some(Answer::Offers(Box::new(own.into_inner())))
     };

@@ -23,7 +23,6 @@ use crate::{
     call::{Timings, Window},
     connection::{Tasks, endpoint::CONNECT_TIMEOUT},
     members::{CallTargets, Members, PickRequest, Source},
-    records::FindRecords,
 };
 
 /// Default limit for a request that is buffered to be replicated, and for the part of a reply that is
@@ -35,7 +34,6 @@ const MAX_BYTES: usize = 16 << 20;
 #[derive(Clone)]
 pub struct Settings {
     pub fatal: Codes,
-    pub find_records: Option<FindRecords>,
     pub default_deadline: Option<Duration>,
     /// This is also how long a call waits for the first view of the directory.
     pub connect_timeout: Duration,
@@ -62,7 +60,6 @@ impl Default for Settings {
             affinity: None,
             hedging_limits: HedgingLimits::default(),
             observer: None,
-            find_records: None,
             keeps_statuses: false,
             shares_allowance: false,
             observes: false,

@@ -21,7 +21,7 @@ pub(crate) use self::{happy_eyeballs::*, http2::*, withdrawal::*};
 use std::{future::Future, pin::Pin, sync::Arc};
 
 use http::{Request, Response};
-use tonic::body::Body;
+use tonic::{Status, body::Body};
 pub use tower::BoxError;
 use tower::util::BoxCloneSyncService;
 pub use wardkeep_proto::{endpoint, tls::Io};
@@ -30,6 +30,9 @@ pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// A channel for gRPC requests, of any type.
 pub type AnyChannel = BoxCloneSyncService<Request<Body>, Response<Body>, BoxError>;
+
+/// The same, for the calls that a channel makes itself. It fails with a status, as their generated clients do.
+pub type StatusChannel = BoxCloneSyncService<Request<Body>, Response<Body>, Status>;
 
 /// No connection could be opened, so nothing was sent. It can be cloned because all calls that waited for the
 /// connection get this error.

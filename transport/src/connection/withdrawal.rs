@@ -6,13 +6,10 @@
 
 use std::{pin::pin, time::Duration};
 
-use http::{Request, Response};
 use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, timeout, timeout_at},
 };
-use tonic::body::Body;
-use tower::Service;
 use uuid::Uuid;
 use wardkeep_balance::Cost;
 use wardkeep_proto::{
@@ -21,7 +18,7 @@ use wardkeep_proto::{
     v1::{AttemptEnd, AttemptRef, Fate, WithdrawRequest, replica_client::ReplicaClient},
 };
 
-use crate::connection::{BoxError, BoxFuture};
+use crate::connection::{BoxFuture, StatusChannel};
 
 /// Time between two messages while many attempts are withdrawn, so that more of them share a message.
 /// Thousands of messages a second would cost more than they save.
@@ -61,11 +58,7 @@ struct Pending {
 impl Withdrawals {
     /// Withdraws attempts over `channel`. You must run the future that is returned, for example in a task. It
     /// ends when all clones of this value are dropped.
-    pub(crate) fn new<S>(channel: S) -> (Self, impl Future<Output = ()> + Send)
-    where
-        S: Service<Request<Body>, Response = Response<Body>, Error: Into<BoxError>, Future: Send>,
-        S: Send + 'static,
-    {
+    pub(crate) fn new(channel: StatusChannel) -> (Self, impl Future<Output = ()> + Send) {
         let (queue, inbox) = mpsc::channel(MAX_WAITING);
         (Self(queue), run(ReplicaClient::new(channel), inbox))
     }
@@ -86,11 +79,7 @@ impl Withdrawals {
     }
 }
 
-async fn run<S>(mut member: ReplicaClient<S>, mut inbox: mpsc::Receiver<Pending>)
-where
-    S: Service<Request<Body>, Response = Response<Body>, Error: Into<BoxError>, Future: Send>,
-    S: Send + 'static,
-{
+async fn run(mut member: ReplicaClient<StatusChannel>, mut inbox: mpsc::Receiver<Pending>) {
     let mut next = Instant::now();
     let mut supported_from = next;
     let mut batch = Vec::new();
@@ -154,6 +143,7 @@ mod tests {
     use futures_util::future::join_all;
     use tokio::task::JoinSet;
     use tonic::{Request, Response, Status};
+    use tower::util::MapErr;
     use wardkeep_proto::v1::{
         WithdrawReply,
         replica_server::{Replica, ReplicaServer},
@@ -201,7 +191,8 @@ mod tests {
     fn member(behaviour: Behaviour) -> (Member, Withdrawals, JoinSet<()>) {
         let behaviour = Arc::new(Mutex::new(behaviour));
         let member = Member { behaviour, came: Arc::default(), start: Instant::now() };
-        let (withdrawals, run) = Withdrawals::new(ReplicaServer::new(member.clone()));
+        let server = MapErr::new(ReplicaServer::new(member.clone()), |never: !| -> Status { never });
+        let (withdrawals, run) = Withdrawals::new(StatusChannel::new(server));
         let mut runs = JoinSet::new();
         runs.spawn(run);
         (member, withdrawals, runs)

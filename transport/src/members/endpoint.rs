@@ -14,7 +14,7 @@ use std::{
 use http::HeaderMap;
 use tokio::{sync::watch, time::Instant};
 use tonic::Status;
-use tower::{ServiceExt as _, util::BoxService};
+use tower::ServiceExt as _;
 use uuid::Uuid;
 use wardkeep_balance::{
     Cost, Stats,
@@ -33,8 +33,8 @@ use wardkeep_proto::{
 use crate::{
     Member, check,
     connection::{
-        AnyChannel, BoxFuture, ConnectError, ConnectHttp, Dialer, HttpServer, Peer, Pool, Stream, Tasks,
-        Withdrawals,
+        AnyChannel, BoxFuture, ConnectError, ConnectHttp, Dialer, HttpServer, Peer, Pool, StatusChannel,
+        Stream, Tasks, Withdrawals,
         endpoint::{Pings, address},
     },
 };
@@ -70,7 +70,7 @@ pub struct Endpoint {
     /// Its address, if it is one of those that a name stands for.
     pub(crate) record: Option<SocketAddr>,
     /// The user's channel to the member. Without one, connections of our own are used.
-    pub custom: Option<AnyChannel>,
+    pub(crate) custom: Option<AnyChannel>,
     /// Set if it is the node in this process.
     pub(crate) local_node: Option<Arc<dyn LocalNode>>,
     /// Set if it speaks plain HTTP.
@@ -186,7 +186,7 @@ impl Endpoint {
     }
 
     /// A channel for calls of our own. Each uses the connection that other calls use at that time.
-    pub fn channel(self: &Arc<Self>) -> AnyChannel {
+    fn channel(self: &Arc<Self>) -> AnyChannel {
         let link = Arc::downgrade(self);
         AnyChannel::new(tower::service_fn(move |request| {
             let link = link.upgrade();
@@ -195,6 +195,12 @@ impl Endpoint {
                 link.stream().await?.send(request)?.await
             }
         }))
+    }
+
+    /// A channel for questions to the member, whose replies are [`Checked`]. It is that of the user, if there is one.
+    pub fn checked_channel(self: &Arc<Self>) -> StatusChannel {
+        let channel = self.custom.clone().unwrap_or_else(|| self.channel());
+        StatusChannel::new(Checked(channel).map_err(Status::from_error))
     }
 
     /// Completes when the member is found to be frozen, and has been silent for so long. `None` if its health is not checked.
@@ -280,7 +286,8 @@ impl Endpoint {
             return None;
         }
         if self.withdrawals.get().is_none() {
-            let (withdrawals, run) = Withdrawals::new(self.channel());
+            let channel = StatusChannel::new(self.channel().map_err(Status::from_error));
+            let (withdrawals, run) = Withdrawals::new(channel);
             // If two calls create it at the same time, the second one is dropped, which ends its task.
             if channel_shared.tasks.run(run) {
                 let _ = self.withdrawals.set(withdrawals);
@@ -325,9 +332,7 @@ impl Endpoint {
     async fn check_for_worker(self: Arc<Self>, sent: Duration) {
         let ask = || match &self.http_server {
             Some(server) => server.ping(),
-            None => Box::pin(check::ask_grpc(BoxService::new(
-                Checked(self.channel()).map_err(Status::from_error),
-            ))),
+            None => Box::pin(check::ask_grpc(self.checked_channel())),
         };
         let is_answered = check::is_answered(ask).await;
         self.health.lock().occupancy.end_check(sent, is_answered && !self.is_node());
