@@ -6,6 +6,7 @@ use std::{
     sync::Arc,
 };
 
+use hashlink::LinkedHashMap;
 use tokio::time::Instant;
 use wardkeep_proto::{Error, prefix, v1};
 use wardkeep_server::{error_buffer::ErrorBuffer, throttle::Throttle};
@@ -39,13 +40,12 @@ const MAX_REQUESTS: usize = 8_192;
 #[derive(Default)]
 pub(crate) struct ErrorStore {
     senders: Throttle<MAX_SENDERS, MAX_RECORDS_PER_SENDER, 60>,
-    groups: BTreeMap<String, Group>,
+    /// The one that has been quiet for longest is first.
+    groups: LinkedHashMap<String, Group>,
     /// The IDs of all groups. Several nodes may report the same error.
     ids: BTreeSet<String>,
     /// By request ID and group: the attempt that counts. Our IDs begin with their time, so the oldest is first.
     requests: BTreeMap<(String, String), u32>,
-    /// Counts arrivals, to find the group that has been quiet for longest.
-    clock: u64,
     totals: Totals,
 }
 
@@ -83,8 +83,6 @@ struct Group {
     /// Latest first.
     sites: Vec<v1::ErrorSite>,
     ids: VecDeque<String>,
-    /// The arrival count when it was last seen.
-    seen: u64,
 }
 
 /// A node and one of its wards, as `NODE/WARD`. Either may be empty.
@@ -120,10 +118,8 @@ impl ErrorStore {
         totals.dropped = totals.dropped.saturating_add((sent - new_records.len()) as u64);
         new_records.retain(|record| self.insert(record, clock));
         for tally in records.tallies {
-            match self.groups.get_mut(&tally.group_hash) {
+            match self.groups.to_back(&tally.group_hash) {
                 Some(group) => {
-                    self.clock += 1;
-                    group.seen = self.clock;
                     group.summary.count = group.summary.count.saturating_add(tally.count);
                     self.totals.count(tally.count, group.summary.malformed, &group.summary.domain);
                     group.summary.last_at = clock.to_local(tally.last_at).or(group.summary.last_at);
@@ -140,14 +136,18 @@ impl ErrorStore {
         if record.id.is_empty() || !self.ids.insert(record.id.clone()) {
             return false;
         }
-        self.clock += 1;
         self.totals.count(1, record.malformed, &record.domain);
-        if !self.groups.contains_key(&record.group_hash) && self.groups.len() == MAX_GROUPS {
-            self.evict_quietest_group();
+        if !self.groups.contains_key(&record.group_hash)
+            && self.groups.len() == MAX_GROUPS
+            && let Some((_, quietest)) = self.groups.pop_front()
+        {
+            for id in &quietest.ids {
+                self.ids.remove(id);
+            }
         }
         let is_repeat = self.is_repeat(record);
-        let group = self.groups.entry(record.group_hash.clone()).or_default();
-        group.seen = self.clock;
+        // This also moves a known group to the back.
+        let group = self.groups.entry(record.group_hash.clone()).or_insert_with(Group::default);
         let at = clock.to_local(record.occurred_at);
         group.note(record, at);
         group.note_site(record, at, is_repeat);
@@ -175,28 +175,19 @@ impl ErrorStore {
         *self.requests.entry(key).or_insert(record.attempt) != record.attempt
     }
 
-    fn evict_quietest_group(&mut self) {
-        let quietest = self.groups.iter().min_by_key(|(_, group)| group.seen).map(|(hash, _)| hash.clone());
-        let forgotten = quietest.and_then(|hash| self.groups.remove(&hash));
-        for id in forgotten.into_iter().flat_map(|group| group.ids) {
-            self.ids.remove(&id);
-        }
-    }
-
     pub(crate) fn totals(&self) -> Totals {
         Totals { groups: self.groups.len(), ..self.totals }
     }
 
     /// All groups, the latest first.
     pub(crate) fn list(&self) -> v1::ErrorList {
-        let mut groups: Vec<_> = self.groups.values().collect();
-        groups.sort_by_key(|group| std::cmp::Reverse(group.seen));
         let summary = |group: &Group| v1::ErrorGroup {
             places: group.places.iter().cloned().collect(),
             sites: if group.sites.len() > 1 { group.sites.clone() } else { Vec::new() },
             ..group.summary.clone()
         };
-        v1::ErrorList { groups: groups.into_iter().map(summary).collect(), dropped: self.totals.dropped }
+        let groups = self.groups.values().rev().map(summary).collect();
+        v1::ErrorList { groups, dropped: self.totals.dropped }
     }
 }
 
