@@ -1,7 +1,7 @@
 //! Makes metrics of what was measured. Pure. docs/reference/metrics.md is generated from the help texts.
 //!
 //! Wards and nodes have series of their own only for what is looked up one by one. If there are more than
-//! [`MAX_WARD_SERIES`] wards, none of them has any. The counts by kind and state are always there.
+//! [`super::MAX_WARD_SERIES`] wards, none of them has any. The counts by kind and state are always there.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -16,7 +16,7 @@ use wardkeep_report::{
 use wardkeep_server::metrics::{Family, Labels, Value, dropped_log_lines, metric, requests};
 
 use crate::{
-    api::metrics::{MAX_WARD_SERIES, process::Process},
+    api::metrics::{each, process::Process, unless_too_many},
     fleet::{
         messages::Measured,
         tally::{Counts, Histograms},
@@ -66,6 +66,10 @@ fn leader(leads: bool) -> Family {
 
 fn flag(is: bool) -> f64 {
     f64::from(u8::from(is))
+}
+
+fn gauge(value: f64) -> Option<Value> {
+    Some(Value::Gauge(value))
 }
 
 fn supervisor(measured: &Measured) -> Vec<Family> {
@@ -134,16 +138,11 @@ fn nodes(fleet: &v1::Fleet) -> Vec<Family> {
         .map(|(state, count)| (vec![("state", state.to_owned())], Value::Gauge(count as f64)));
     // A node that left on purpose needs no monitoring.
     let here = fleet.nodes.iter().filter(|node| !node.left);
-    let known: Vec<_> = here.filter_map(|node| Some((node, node.info.as_ref()?))).collect();
-    let of = |value: &dyn Fn(&v1::Node) -> f64| -> Vec<(Labels, Value)> {
-        let series = |(node, info): &(&v1::Node, &v1::NodeInfo)| {
-            (vec![("node", info.name.clone())], Value::Gauge(value(node)))
-        };
-        known.iter().map(series).collect()
-    };
+    let labeled = here.filter_map(|node| Some((vec![("node", node.info.as_ref()?.name.clone())], node)));
+    let nodes = Vec::from_iter(labeled);
     #[expect(clippy::cast_precision_loss, reason = "exact to a millisecond for any realistic difference")]
-    let ahead = of(&|node| node.clock_ahead_ms as f64 / 1e3);
-    let info = known.iter().map(|(_, info)| {
+    let ahead = each(&nodes, |node| gauge(node.clock_ahead_ms as f64 / 1e3));
+    let info = nodes.iter().filter_map(|(_, node)| node.info.as_ref()).map(|info| {
         let labels = vec![
             ("node", info.name.clone()),
             ("machine", info.machine.clone()),
@@ -152,17 +151,13 @@ fn nodes(fleet: &v1::Fleet) -> Vec<Family> {
         ];
         (labels, Value::Gauge(1.0))
     });
-    let started = known.iter().filter_map(|(_, info)| {
-        let at = info.started_at.as_ref()?;
-        Some((vec![("node", info.name.clone())], Value::Gauge(seconds_since_1970(at))))
-    });
     vec![
         metric("wardkeep_nodes", "Nodes by state. An unreachable node is connected, but silent")
             .series(states),
         metric("wardkeep_node_up", "Whether the node is connected and healthy, draining or not")
-            .series(of(&|node| flag(matches!(state_of_node(node), "healthy" | "draining")))),
+            .series(each(&nodes, |node| gauge(flag(matches!(state_of_node(node), "healthy" | "draining"))))),
         metric("wardkeep_node_leaked_threads", "Threads of the node that are blocked by abandoned wards")
-            .series(of(&|node| f64::from(node.leaked_threads))),
+            .series(each(&nodes, |node| gauge(f64::from(node.leaked_threads)))),
         metric(
             "wardkeep_node_clock_ahead_seconds",
             "How far the node's clock is ahead of the supervisor's; 0 if less than a second",
@@ -172,13 +167,13 @@ fn nodes(fleet: &v1::Fleet) -> Vec<Family> {
             "wardkeep_node_name_conflict",
             "Whether another process was refused the node's name in the last 5 minutes",
         )
-        .series(of(&|node| flag(node.conflict.is_some()))),
+        .series(each(&nodes, |node| gauge(flag(node.conflict.is_some())))),
         metric("wardkeep_node_info", "Description of the node; the value is always 1").series(info),
         metric(
             "wardkeep_node_start_time_seconds",
             "When the node's process started, in seconds since 1970. It changes with each restart",
         )
-        .series(started),
+        .series(each(&nodes, |node| gauge(seconds_since_1970(node.info.as_ref()?.started_at.as_ref()?)))),
     ]
 }
 
@@ -196,113 +191,102 @@ fn wards(fleet: &v1::Fleet) -> Vec<Family> {
     let states = states
         .into_iter()
         .map(|([kind, state], count)| (vec![("kind", kind), ("state", state)], Value::Gauge(count as f64)));
-    let few = fleet.wards.len() <= MAX_WARD_SERIES;
-    let each: &[v1::Ward] = if few { &fleet.wards } else { &[] };
-    let of = |value: &dyn Fn(&v1::Ward) -> Option<Value>| -> Vec<(Labels, Value)> {
-        let series = |ward: &v1::Ward| {
-            let name = ward.spec.as_ref()?.name.clone();
-            Some((vec![("node", ward.node.clone()), ("ward", name)], value(ward)?))
-        };
-        each.iter().filter_map(series).collect()
-    };
-    let gauge = |value: f64| Some(Value::Gauge(value));
+    let wards = Vec::from_iter(unless_too_many(&fleet.wards).iter().filter_map(|ward| {
+        Some((vec![("node", ward.node.clone()), ("ward", ward.spec.as_ref()?.name.clone())], ward))
+    }));
     let count = |count: u64| Some(Value::Counter(count as f64));
     let is_up = |ward: &v1::Ward| ward.state() == WardState::Running && ward.verdict() == Verdict::Healthy;
+    let gave_up = |ward: &v1::Ward| ward.state() == WardState::Quarantined || ward.retry.is_some();
     vec![
         metric("wardkeep_wards", "Wards by kind and state").series(states),
         metric("wardkeep_ward_up", "Whether the ward is running and healthy")
-            .series(of(&|ward| gauge(flag(is_up(ward))))),
+            .series(each(&wards, |ward| gauge(flag(is_up(ward))))),
         metric(
             "wardkeep_ward_gave_up",
             "Whether the ward is quarantined, or is being tried after a quarantine",
         )
-        .series(of(&|ward| gauge(flag(ward.state() == WardState::Quarantined || ward.retry.is_some())))),
+        .series(each(&wards, |ward| gauge(flag(gave_up(ward))))),
         metric("wardkeep_ward_incarnation", "Incarnation of the ward")
-            .series(of(&|ward| gauge(ward.incarnation as f64))),
+            .series(each(&wards, |ward| gauge(ward.incarnation as f64))),
         metric("wardkeep_ward_restarts_total", "Restarts of the ward by a steward, not by operators")
-            .series(of(&|ward| count(ward.restarts))),
+            .series(each(&wards, |ward| count(ward.restarts))),
         metric(
             "wardkeep_ward_copies_replaced_total",
             "Copies that have failed, were outliers or were recycled",
         )
-        .series(of(&|ward| count(ward.copies.as_ref()?.replaced))),
+        .series(each(&wards, |ward| count(ward.copies.as_ref()?.replaced))),
         metric(
             "wardkeep_ward_would_have_replaced_total",
             "With --observe: copies that would have been replaced",
         )
-        .series(of(&|ward| count(ward.copies.as_ref()?.would_have_replaced))),
+        .series(each(&wards, |ward| count(ward.copies.as_ref()?.would_have_replaced))),
         metric(
             "wardkeep_ward_would_have_limited_total",
             "With --observe: calls that the node would have queued or refused",
         )
-        .series(of(&|ward| count(ward.results.as_ref()?.would_have_limited))),
+        .series(each(&wards, |ward| count(ward.results.as_ref()?.would_have_limited))),
         metric("wardkeep_ward_work_in_progress", "Units of work in progress")
-            .series(of(&|ward| gauge(ward.work_in_progress as f64))),
+            .series(each(&wards, |ward| gauge(ward.work_in_progress as f64))),
         metric(
             "wardkeep_ward_oldest_work_seconds",
             "Age of the oldest unit of work in progress; 0 if there is none",
         )
-        .series(of(&|ward| gauge(seconds(ward.oldest_work.as_ref())))),
+        .series(each(&wards, |ward| gauge(seconds(ward.oldest_work.as_ref())))),
         metric("wardkeep_ward_work_done_total", "Units of work that the ward's incarnation has finished")
-            .series(of(&|ward| count(ward.work_done))),
+            .series(each(&wards, |ward| count(ward.work_done))),
         metric("wardkeep_ward_calls_waiting", "Calls that wait until a service ward has room for them")
-            .series(of(&|ward| gauge(f64::from(ward.calls.as_ref()?.waiting)))),
+            .series(each(&wards, |ward| gauge(f64::from(ward.calls.as_ref()?.waiting)))),
         metric(
             "wardkeep_ward_longest_wait_seconds",
             "Longest wait of a call at a service ward in the last seconds",
         )
-        .series(of(&|ward| gauge(seconds(ward.calls.as_ref()?.longest_wait.as_ref())))),
+        .series(each(&wards, |ward| gauge(seconds(ward.calls.as_ref()?.longest_wait.as_ref())))),
         metric(
             "wardkeep_ward_tenant_longest_wait_seconds",
             "How long the oldest waiting call of a tenant has waited at a service ward. Only for the five \
              tenants that have waited longest",
         )
-        .series(each.iter().flat_map(tenant_waits)),
+        .series(unless_too_many(&fleet.wards).iter().flat_map(tenant_waits)),
         metric(
             "wardkeep_ward_call_limit",
             "Most calls that a service ward works on at a time; 0 if there is no limit",
         )
-        .series(of(&|ward| gauge(f64::from(ward.calls.as_ref()?.limit)))),
+        .series(each(&wards, |ward| gauge(f64::from(ward.calls.as_ref()?.limit)))),
         metric(
             "wardkeep_ward_calls_refused_total",
             "Calls that this incarnation of a service ward has refused because it was overloaded",
         )
-        .series(of(&|ward| count(ward.calls.as_ref()?.refused))),
+        .series(each(&wards, |ward| count(ward.calls.as_ref()?.refused))),
         metric(
             "wardkeep_ward_fenced_replies_total",
             "Late replies of abandoned incarnations, which were dropped",
         )
-        .series(of(&|ward| count(ward.fenced_replies))),
+        .series(each(&wards, |ward| count(ward.fenced_replies))),
         metric(
             "wardkeep_ward_resident_memory_bytes",
             "Resident memory of a process ward and the processes it started",
         )
-        .series(of(&|ward| gauge(ward.usage.as_ref()?.resident_bytes as f64))),
+        .series(each(&wards, |ward| gauge(ward.usage.as_ref()?.resident_bytes as f64))),
         metric("wardkeep_ward_cpu_seconds_total", "CPU time of a process ward and the processes it started")
-            .series(of(&|ward| Some(Value::Counter(seconds(ward.usage.as_ref()?.cpu.as_ref()))))),
+            .series(each(&wards, |ward| Some(Value::Counter(seconds(ward.usage.as_ref()?.cpu.as_ref()))))),
     ]
 }
 
 fn results(fleet: &v1::Fleet) -> Vec<Family> {
-    let services = services(if fleet.wards.len() <= MAX_WARD_SERIES { &fleet.wards[..] } else { &[] });
+    let services = services(unless_too_many(&fleet.wards));
     let (mut failing, mut methods) = (Vec::new(), Vec::new());
     for service in &services {
         let bad = service.failing();
         for ward in &service.wards {
             let labels = vec![("node", ward.node.clone()), ("ward", service.name.to_owned())];
             for it in ward.results.iter().flat_map(|results| &results.methods) {
-                methods.push((
-                    [labels.clone(), vec![("method", wardkeep_proto::protocol::name(&it.name).into_owned())]]
-                        .concat(),
-                    it,
-                ));
+                let mut labels = labels.clone();
+                labels.push(("method", wardkeep_proto::protocol::name(&it.name).into_owned()));
+                methods.push((labels, it));
             }
             failing.push((labels, Value::Gauge(flag(bad.iter().any(|(it, _)| it.node == ward.node)))));
         }
     }
-    let of = |value: &dyn Fn(&v1::CallResults) -> Option<Value>| -> Vec<(Labels, Value)> {
-        methods.iter().filter_map(|(labels, it)| Some((labels.clone(), value(it)?))).collect()
-    };
     vec![
         metric("wardkeep_ward_failing", "Whether the ward fails more of its calls than it may")
             .series(failing),
@@ -311,33 +295,27 @@ fn results(fleet: &v1::Fleet) -> Vec<Family> {
             "Calls that the ward has answered or failed. For HTTP, the method is the route. An empty \
              method stands for those beyond the first 32",
         )
-        .series(of(&|it| Some(Value::Counter(it.calls_total as f64)))),
+        .series(each(&methods, |it| Some(Value::Counter(it.calls_total as f64)))),
         metric("wardkeep_ward_call_failures_total", "Calls that have failed by the ward's fault")
-            .series(of(&|it| Some(Value::Counter(it.failures_total as f64)))),
+            .series(each(&methods, |it| Some(Value::Counter(it.failures_total as f64)))),
         metric("wardkeep_ward_call_p50_seconds", "Median latency of the latest calls")
-            .series(of(&|it| Some(Value::Gauge(seconds(Some(it.p50.as_ref()?)))))),
+            .series(each(&methods, |it| gauge(seconds(Some(it.p50.as_ref()?))))),
         metric("wardkeep_ward_call_p99_seconds", "99th percentile of the latency of the latest calls")
-            .series(of(&|it| Some(Value::Gauge(seconds(Some(it.p99.as_ref()?)))))),
+            .series(each(&methods, |it| gauge(seconds(Some(it.p99.as_ref()?))))),
     ]
 }
 
 fn groups(fleet: &v1::Fleet) -> Vec<Family> {
-    let few = fleet.groups.len() <= MAX_WARD_SERIES;
-    let groups: &[v1::Group] = if few { &fleet.groups } else { &[] };
-    let of = |value: &dyn Fn(&v1::Group, &v1::GroupSpec) -> f64| -> Vec<(Labels, Value)> {
-        let series = |group: &v1::Group| {
-            let spec = group.spec.as_ref()?;
-            Some((vec![("group", spec.name.clone())], Value::Gauge(value(group, spec))))
-        };
-        groups.iter().filter_map(series).collect()
-    };
+    let groups = unless_too_many(&fleet.groups).iter();
+    let labeled = groups.filter_map(|it| Some((vec![("group", it.spec.as_ref()?.name.clone())], it)));
+    let groups = Vec::from_iter(labeled);
     vec![
         metric("wardkeep_group_recent_restarts", "Restarts of the group within its period")
-            .series(of(&|group, _| f64::from(group.recent_restarts))),
+            .series(each(&groups, |group| gauge(f64::from(group.recent_restarts)))),
         metric("wardkeep_group_intensity", "Restarts that the group may have within its period")
-            .series(of(&|_, spec| f64::from(spec.intensity))),
+            .series(each(&groups, |group| gauge(f64::from(group.spec.as_ref()?.intensity)))),
         metric("wardkeep_group_gave_up", "Whether the group gave up and has not recovered since")
-            .series(of(&|group, _| flag(group.gave_up || group.retry.is_some()))),
+            .series(each(&groups, |group| gauge(flag(group.gave_up || group.retry.is_some())))),
     ]
 }
 
@@ -480,7 +458,10 @@ mod tests {
     use wardkeep_server::metrics::text::{Format, text};
 
     use super::*;
-    use crate::api::metrics::example::{PROCESS, example, measured, ward};
+    use crate::api::metrics::{
+        MAX_WARD_SERIES,
+        example::{PROCESS, example, measured, ward},
+    };
 
     fn rendered(format: Format) -> String {
         text(families(&measured(), Some(&PROCESS)), format).unwrap()

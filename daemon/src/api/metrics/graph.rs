@@ -3,16 +3,16 @@
 use wardkeep_proto::v1;
 use wardkeep_report::{alarms::Diagnosis, names::short_name};
 use wardkeep_server::{
-    metrics::{Family, Labels, Value, metric},
+    metrics::{Family, Value, metric},
     wire::to_duration,
 };
 
-use crate::api::metrics::MAX_WARD_SERIES;
+use crate::api::metrics::{each, unless_too_many};
 
 pub(super) fn families(fleet: &v1::Fleet) -> Vec<Family> {
-    let wards = if fleet.wards.len() <= MAX_WARD_SERIES { &fleet.wards[..] } else { &[] };
+    let wards = unless_too_many(&fleet.wards);
     let Diagnosis { graph, trail, reasons, .. } = Diagnosis::of(fleet);
-    let mut calls = Vec::<(Labels, &v1::Dependency, &v1::CallResults)>::new();
+    let mut calls = Vec::new();
     for ward in wards {
         let edges =
             graph.find(short_name(ward)).map_or(&[][..], |vertex| &graph.edges[graph.edges_from(vertex)]);
@@ -25,14 +25,9 @@ pub(super) fn families(fleet: &v1::Fleet) -> Vec<Family> {
                 ("dependency", graph.vertices[edge.to].name.clone()),
                 ("method", wardkeep_proto::protocol::name(&results.name).into_owned()),
             ];
-            calls.push((labels, call, results));
+            calls.push((labels, (call, results)));
         }
     }
-    let of = |value: &dyn Fn(&v1::Dependency, &v1::CallResults) -> Option<Value>| {
-        Vec::from_iter(
-            calls.iter().filter_map(|(labels, call, results)| Some((labels.clone(), value(call, results)?))),
-        )
-    };
     let seconds = |time| to_duration(time).map(|time| Value::Gauge(time.as_secs_f64()));
     let flags = |is: &dyn Fn(usize) -> bool| {
         let vertices = graph
@@ -50,23 +45,23 @@ pub(super) fn families(fleet: &v1::Fleet) -> Vec<Family> {
         metric("wardkeep_service_is_affected", "Whether the service is unwell because a dependency is")
             .series(flags(&|vertex| trail.troubles[vertex].is_some() && !reasons.contains_key(&vertex))),
         metric("wardkeep_dependency_calls_total", "Calls that the ward has made to another service")
-            .series(of(&|_, it| Some(Value::Counter(it.calls_total as f64)))),
+            .series(each(&calls, |(_, it)| Some(Value::Counter(it.calls_total as f64)))),
         metric(
             "wardkeep_dependency_call_failures_total",
             "Calls to another service that have failed, or were refused under overload",
         )
-        .series(of(&|_, it| Some(Value::Counter(it.failures_total as f64)))),
+        .series(each(&calls, |(_, it)| Some(Value::Counter(it.failures_total as f64)))),
         metric("wardkeep_dependency_calls_waiting", "Calls to another service that wait for their reply")
-            .series(of(&|call, _| Some(Value::Gauge(call.waiting.into())))),
+            .series(each(&calls, |(call, _)| Some(Value::Gauge(call.waiting.into())))),
         metric(
             "wardkeep_dependency_call_p50_seconds",
             "Median latency of the latest calls to another service",
         )
-        .series(of(&|_, it| seconds(it.p50))),
+        .series(each(&calls, |(_, it)| seconds(it.p50))),
         metric(
             "wardkeep_dependency_call_p99_seconds",
             "99th percentile of the latency of the latest calls to another service",
         )
-        .series(of(&|_, it| seconds(it.p99))),
+        .series(each(&calls, |(_, it)| seconds(it.p99))),
     ]
 }

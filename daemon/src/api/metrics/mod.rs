@@ -14,7 +14,7 @@ pub(crate) mod process;
 use std::time::Duration;
 
 use tokio::{sync::mpsc, time::timeout};
-use wardkeep_server::metrics::Family;
+use wardkeep_server::metrics::{Family, Labels, Value};
 
 use crate::fleet::messages::{FleetMessage, ask};
 
@@ -30,4 +30,14 @@ pub(crate) async fn of_fleet(fleet: Option<mpsc::Sender<FleetMessage>>) -> Optio
     let request = ask(&fleet, |answer| FleetMessage::Measure { answer });
     let measured = timeout(FLEET_TIMEOUT, request).await.ok()??;
     Some(families::families(&measured, process::own().as_ref()))
+}
+
+/// The wards or groups that have series of their own.
+fn unless_too_many<T>(all: &[T]) -> &[T] {
+    if all.len() <= MAX_WARD_SERIES { all } else { &[] }
+}
+
+/// A series for each of these things that has a value.
+fn each<T>(labeled: &[(Labels, T)], value: impl Fn(&T) -> Option<Value>) -> Vec<(Labels, Value)> {
+    labeled.iter().filter_map(|(labels, it)| Some((labels.clone(), value(it)?))).collect()
 }
