@@ -20,7 +20,6 @@ use crate::{
     error::{NAME, SupervisorError},
     fleet::{
         errors::report,
-        fatal_requests,
         messages::{Attach, Claim, FleetMessage, SessionId, ask},
         validate,
     },
@@ -199,7 +198,7 @@ fn bounded(mut kind: Up) -> Option<Up> {
         Up::Attempts(found) => truncate::attempts(&mut found.attempts),
         Up::Trial(trial) => truncate::trial(trial),
         Up::Usages(usages) => truncate::usages(usages),
-        Up::RequestEvidence(evidence) => fatal_requests::limit_evidence(evidence),
+        Up::RequestEvidence(evidence) => truncate::evidence(evidence),
         Up::Report(report) => {
             report.shortages.iter_mut().for_each(truncate::shortages);
             let columns = [&report.worked, &report.work_begun, &report.work_ended, &report.oldest_work_ms];

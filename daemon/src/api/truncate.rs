@@ -45,7 +45,7 @@ const LINE: usize = 3 * (48 << 10);
 /// Maximum number of differences between a configuration file and its running process.
 const CHANGES: usize = 4_096;
 
-/// Maximum number of requests that something was working on.
+/// Maximum number of requests that something was working on, or that have succeeded. Nodes note no more.
 const REQUESTS: usize = 1_024;
 
 /// Maximum number of copies with results of their own.
@@ -291,10 +291,19 @@ fn requests(received: &mut Vec<v1::RequestId>) {
     received.iter_mut().for_each(|request| id(&mut request.method));
 }
 
-/// Limits what a node says about the process before it.
+/// Limits what a node says about the process before it. Afterwards, `requests` has the harmless ones, too.
 pub(crate) fn dead_process(died: &mut v1::DeadProcess) {
     id(&mut died.boot_id);
+    died.requests.append(&mut died.harmless_requests);
     requests(&mut died.requests);
+}
+
+/// Limits what a node says about successes and releases.
+pub(crate) fn evidence(received: &mut v1::RequestEvidence) {
+    received.successes.truncate(REQUESTS);
+    received.successes.iter_mut().filter_map(|it| it.request.as_mut()).for_each(|it| id(&mut it.method));
+    received.succeeded_suspects.truncate(REQUESTS);
+    received.releases.take_if(|releases| releases.wards.len() > validate::MAX_WARDS);
 }
 
 /// Limits what a node says about a ward, apart from its spec.

@@ -2,11 +2,10 @@
 //!
 //! One that is the last to host a ward is missing instead, so a service that has lost all its nodes is an alarm.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use chrono::Utc;
 use wardkeep_proto::v1::EventKind;
-use wardkeep_report::names::short_name;
 
 use crate::fleet::{
     node_record::{NodeRecord, is_unreachable},
@@ -14,7 +13,7 @@ use crate::fleet::{
 };
 
 fn ward_names(record: &NodeRecord) -> impl Iterator<Item = &str> {
-    record.wards.values().map(|known| short_name(&known.ward))
+    record.wards.values().map(|known| &*known.name)
 }
 
 /// Whether an ephemeral node is over. One that has said goodbye still finishes its jobs, for as long as it has announced.
@@ -47,7 +46,9 @@ impl Fleet {
             let Some(record) = self.nodes.get_mut(&node) else { continue };
             let elsewhere = if record.left { &expected } else { &answering };
             if ward_names(record).all(|ward| elsewhere.contains(ward)) {
-                self.forget_gone(node);
+                let text = "forgotten: it is ephemeral, and other nodes have its wards";
+                self.record_event(EventKind::Steward, &node, text.to_owned(), "");
+                self.forget_node(node);
             } else if record.left {
                 record.draining = false;
                 expected.extend(ward_names(record).map(str::to_owned));
@@ -60,12 +61,5 @@ impl Fleet {
     fn wards_on(&self, counts: impl Fn(&str, &NodeRecord) -> bool) -> BTreeSet<String> {
         let nodes = self.nodes.iter().filter(|(name, record)| !record.info.on_trial && counts(name, record));
         nodes.flat_map(|(_, record)| ward_names(record)).map(str::to_owned).collect()
-    }
-
-    fn forget_gone(&mut self, node: Arc<str>) {
-        let text = "forgotten: it is ephemeral, and other nodes have its wards";
-        self.record_event(EventKind::Steward, &node, text.to_owned(), "");
-        self.snapshots.state_changed = true;
-        self.forget_node(node);
     }
 }

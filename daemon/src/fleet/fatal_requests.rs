@@ -19,13 +19,13 @@ use std::{
 use chrono::{DateTime, Utc};
 use tokio::sync::watch;
 use uuid::Uuid;
-use wardkeep_proto::{date, patterns::ANY_SERVICE, prefix, timestamp, v1};
+use wardkeep_proto::{date, patterns::ANY_SERVICE, timestamp, v1};
+use wardkeep_report::services::offered;
 
 use self::evidence::{Cleared, Evidence, MEMORY, Running, Scene, Verdict, service_of};
 use crate::fleet::{
     errors::place,
     node_record::{NodeRecord, Nodes, WardRecord},
-    validate::MAX_WARDS,
 };
 
 /// Most requests that are blocked at a time. Nodes get all of them at each change.
@@ -33,10 +33,6 @@ const MOST_BLOCKED: usize = 256;
 
 /// Most suspects whose successes nodes report, apart from the blocked ones. Nodes get these at each change, too.
 const MOST_WATCHED: usize = 256;
-
-/// Most requests in one message of a node, and the longest name of a method in bytes. Nodes note no more.
-const MOST_REPORTED: usize = 1_024;
-const LONGEST_METHOD: usize = 128;
 
 /// See the [module](self).
 pub(crate) struct FatalRequests {
@@ -211,7 +207,7 @@ impl FatalRequests {
     pub(crate) fn to_services(&self, services: &[String]) -> Vec<v1::BlockedRequest> {
         let of = |blocked: &&v1::BlockedRequest| {
             let method = blocked.request.as_ref().map_or_default(|request| request.method.as_str());
-            services.iter().any(|offered| offered == service_of(method))
+            services.iter().any(|service| service == service_of(method))
         };
         self.rules.borrow().blocked.iter().filter(of).cloned().collect()
     }
@@ -235,32 +231,9 @@ impl FatalRequests {
     }
 }
 
-/// Limits what a node says about successes and releases.
-pub(crate) fn limit_evidence(evidence: &mut v1::RequestEvidence) {
-    evidence.successes.truncate(MOST_REPORTED);
-    evidence.successes.iter_mut().filter_map(|success| success.request.as_mut()).for_each(limit_name);
-    evidence.succeeded_suspects.truncate(MOST_REPORTED);
-    evidence.releases.take_if(|releases| releases.wards.len() > MAX_WARDS);
-}
-
-/// All requests that a dead process was working on.
-pub(crate) fn in_progress(died: v1::DeadProcess) -> Vec<v1::RequestId> {
-    let mut requests = died.requests;
-    requests.extend(died.harmless_requests);
-    requests.truncate(MOST_REPORTED);
-    requests.iter_mut().for_each(limit_name);
-    requests
-}
-
-fn limit_name(request: &mut v1::RequestId) {
-    request.method = prefix(&request.method, LONGEST_METHOD).to_owned();
-}
-
 /// The slot and the ward of a node that offer a service.
 pub(crate) fn ward_with<'a>(node: &'a NodeRecord, service: &str) -> Option<(u32, &'a v1::Ward)> {
-    let offers = |(_, known): &(&u32, &WardRecord)| {
-        known.ward.spec.as_ref().is_some_and(|spec| spec.services.iter().any(|offered| offered == service))
-    };
+    let offers = |(_, known): &(&u32, &WardRecord)| offered(&known.ward).iter().any(|it| it == service);
     node.wards.iter().find(offers).map(|(slot, known)| (*slot, &known.ward))
 }
 

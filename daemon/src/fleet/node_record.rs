@@ -59,7 +59,7 @@ pub(crate) struct NodeRecord {
     pub(crate) wards: BTreeMap<u32, WardRecord>,
     slots: HashMap<Arc<str>, u32>,
     /// Lowest slot that a joining ward may have. No slot is used twice in a session.
-    next_slot: u32,
+    pub(crate) next_slot: u32,
     /// The steward's slot for the next ward that joins.
     next_steward_slot: u32,
     /// The groups that the node declares.
@@ -94,7 +94,7 @@ pub(crate) struct NodeRecord {
 
 /// One ward of a node.
 pub(crate) struct WardRecord {
-    name: Arc<str>,
+    pub(crate) name: Arc<str>,
     pub(crate) ward: v1::Ward,
     activity: Activity,
     /// Its slot as the steward counts: wards are numbered in the order in which they were reported.
@@ -301,12 +301,10 @@ impl NodeRecord {
     pub(crate) fn join(&mut self, slot: u32, ward: v1::Ward) -> Result<(), String> {
         let mut known = WardRecord::new(ward, self.next_steward_slot);
         match (self.slots.get(&known.name), self.wards.get(&slot)) {
-            (Some(joined), _) if *joined == slot => {
-                if let Some(before) = self.wards.get(&slot) {
-                    (known.activity, known.steward_slot) = (before.activity, before.steward_slot);
-                    known.ward.results.clone_from(&before.ward.results);
-                    known.ward.dependencies.clone_from(&before.ward.dependencies);
-                }
+            (Some(joined), Some(before)) if *joined == slot => {
+                (known.activity, known.steward_slot) = (before.activity, before.steward_slot);
+                known.ward.results.clone_from(&before.ward.results);
+                known.ward.dependencies.clone_from(&before.ward.dependencies);
             }
             (None, None) if slot >= self.next_slot => {
                 self.next_slot = slot.saturating_add(1);
@@ -334,16 +332,6 @@ impl NodeRecord {
     pub(crate) fn is_starting(&self, name: &str) -> bool {
         let known = self.slot(name).and_then(|slot| self.wards.get(&slot));
         known.is_some_and(|known| matches!(known.progress, (_, Stage::Starting)))
-    }
-
-    /// The name of the ward in a slot.
-    pub(crate) fn name(&self, slot: u32) -> Option<&Arc<str>> {
-        self.wards.get(&slot).map(|known| &known.name)
-    }
-
-    /// All slots of this session are lower than this.
-    pub(crate) fn slots_used(&self) -> usize {
-        self.next_slot as usize
     }
 
     /// Takes over the signs of life in a report, and converts its slots to those of the steward. The steward
@@ -471,9 +459,9 @@ impl NodeRecord {
         let _ = answers.try_send(found.attempts);
     }
 
-    /// Applies a change that the node has reported about a ward.
-    pub(crate) fn apply(&mut self, change: &v1::WardChange) {
-        let Some(known) = self.wards.get_mut(&change.slot) else { return };
+    /// Applies a change that the node has reported about a ward, and returns its name. `None` if no ward has the slot.
+    pub(crate) fn apply(&mut self, change: &v1::WardChange) -> Option<Arc<str>> {
+        let known = self.wards.get_mut(&change.slot)?;
         let before = std::mem::replace(&mut known.progress, progress(change.incarnation, change.state()));
         let ward = &mut known.ward;
         // A ward that is starting may report its status several times. Only the first report is the
@@ -507,6 +495,7 @@ impl NodeRecord {
             let brief = v1::Error { id: error.id.clone(), what: error.what.clone(), ..Default::default() };
             ward.last_exit_error = Some(Box::new(brief));
         }
+        Some(known.name.clone())
     }
 }
 

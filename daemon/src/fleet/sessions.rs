@@ -19,7 +19,7 @@ use crate::{
         effects::new_event,
         fatal_requests::{self, methods},
         messages::{Attach, SessionId},
-        node_record::{NodeRecord, Session},
+        node_record::{NodeRecord, Session, WardRecord},
         reconcile,
         state::Fleet,
         validate,
@@ -31,6 +31,12 @@ use crate::{
 /// Maximum number of nodes remembered, including those that are disconnected. When a new node needs room, the
 /// one that has been away for longest is forgotten.
 const MAX_NODES: usize = 16_384;
+
+/// The event that a ward has died while it worked on these requests. Without a ward's name, it is the node's process.
+fn death(id: &WardId, how: &str, requests: Vec<v1::RequestId>) -> v1::Event {
+    let text = format!("{how} while it worked on requests to {}", methods(&requests));
+    v1::Event { requests, ..new_event(v1::EventKind::DiedAtWork, &id.node, &id.ward, text) }
+}
 
 impl Fleet {
     /// Begins a session, or refuses the node.
@@ -182,8 +188,8 @@ impl Fleet {
         let now = self.now();
         let Some(record) = self.nodes.get_mut(node) else { return };
         for (slot, results) in usages.wards.iter().filter_map(|it| Some((it.slot, it.results.as_ref()?))) {
-            if let Some((name, known)) = record.name(slot).zip(record.wards.get(&slot)) {
-                self.outliers.observe(now, &WardId::new(node.clone(), name.clone()), &known.ward, results);
+            if let Some(WardRecord { name, ward, .. }) = record.wards.get(&slot) {
+                self.outliers.observe(now, &WardId::new(node.clone(), name.clone()), ward, results);
             }
         }
         record.apply_usages(usages, self.settings.config.memory_window);
@@ -215,7 +221,7 @@ impl Fleet {
                 self.snapshots.counters_changed = true;
                 let runtime_lag = Duration::from_millis(report.runtime_lag_ms.into());
                 let slept = Duration::from_millis(report.unlived_ms.into());
-                match wire::beats(report, record.slots_used()) {
+                match wire::beats(report, record.next_slot as usize) {
                     Ok(mut beats) => {
                         record.apply_report(&mut beats);
                         if !slept.is_zero() {
@@ -230,12 +236,11 @@ impl Fleet {
                 }
             }
             Up::WardChange(change) => {
-                record.apply(&change);
-                self.snapshots.state_changed = true;
-                let Some(ward) = record.name(change.slot).cloned() else {
-                    return self
-                        .expel(&name, format!("a state change for slot {}, which no ward has", change.slot));
+                let Some(ward) = record.apply(&change) else {
+                    let what = format!("a state change for slot {}, which no ward has", change.slot);
+                    return self.expel(&name, what);
                 };
+                self.snapshots.state_changed = true;
                 let intent = self.outbox.intents.get(&name, &ward, Lane::Ward);
                 if let Some(outcome) = intent.and_then(|intent| reconcile::effect(intent, &change)) {
                     self.outbox.settle(&name, &ward, Lane::Ward, outcome);
@@ -324,11 +329,9 @@ impl Fleet {
 
     /// The process before this one of the node has died.
     pub(crate) fn died_at_work(&mut self, node: &str, died: Option<v1::DeadProcess>) {
-        let Some(died) = died else { return };
-        let boot_id = died.boot_id.clone();
-        let requests = fatal_requests::in_progress(died);
-        let died = v1::Event { node: node.to_owned(), boot_id, requests, ..Default::default() };
-        self.suspect(died, "the process died");
+        let Some(v1::DeadProcess { boot_id, requests, .. }) = died else { return };
+        let id = WardId::new(node, "");
+        self.suspect(&id, v1::Event { boot_id, ..death(&id, "the process died", requests) });
     }
 
     /// A ward has ended. If it had stalled, one of the requests that it was working on may be the cause.
@@ -338,15 +341,9 @@ impl Fleet {
             return;
         }
         let boot = self.nodes.get(&id.node).map_or_default(|record| record.boot);
-        let stalled = v1::Event {
-            node: id.node.to_string(),
-            ward: id.ward.to_string(),
-            incarnation: change.incarnation,
-            boot_id: format!("{boot}/{}/{}", id.ward, change.incarnation),
-            requests: requests.to_vec(),
-            ..Default::default()
-        };
-        self.suspect(stalled, "it stalled");
+        let incarnation = change.incarnation;
+        let boot_id = format!("{boot}/{}/{incarnation}", id.ward);
+        self.suspect(id, v1::Event { incarnation, boot_id, ..death(id, "it stalled", requests.to_vec()) });
     }
 
     fn has_stalled(&self, id: &WardId) -> bool {
@@ -356,32 +353,28 @@ impl Fleet {
     /// Records the end of one process of a program that serves.
     fn copy_ended(&mut self, id: &WardId, change: &v1::WardChange) {
         let Some(v1::CopyExit { copy, text, error, requests, .. }) = change.copy_exit.clone() else { return };
-        let (node, ward, incarnation) = (id.node.to_string(), id.ward.to_string(), change.incarnation);
-        let event = v1::Event { node, ward, incarnation, ..Default::default() };
+        let incarnation = change.incarnation;
         // Otherwise the incarnation ends with it, which has an event of its own.
         if !text.is_empty() {
-            let (at, kind) = (Some(timestamp(Utc::now())), v1::EventKind::Steward.into());
-            self.add_event(v1::Event { at, kind, text, error, ..event.clone() });
+            let event = new_event(v1::EventKind::Steward, &id.node, &id.ward, text);
+            self.add_event(v1::Event { incarnation, error, ..event });
         }
         if !requests.is_empty() {
             let boot = self.nodes.get(&id.node).map_or_default(|record| record.boot);
             let boot_id = format!("{boot}/{}/copy-{copy}", id.ward);
-            self.suspect(v1::Event { boot_id, requests, ..event }, &format!("copy {copy} died"));
+            let died = death(id, &format!("copy {copy} died"), requests);
+            self.suspect(id, v1::Event { incarnation, boot_id, ..died });
         }
     }
 
     /// Something has died while it worked on requests. If one of them was in progress at other deaths, too, all nodes
     /// have to refuse it.
-    fn suspect(&mut self, died: v1::Event, how: &str) {
+    fn suspect(&mut self, id: &WardId, died: v1::Event) {
         // A candidate that dies is a bad release.
-        if self.nodes.get(&*died.node).is_some_and(|record| record.info.on_trial) {
+        if self.nodes.get(&id.node).is_some_and(|record| record.info.on_trial) {
             return;
         }
-        let text = format!("{how} while it worked on requests to {}", methods(&died.requests));
-        let (at, kind) = (Some(timestamp(Utc::now())), v1::EventKind::DiedAtWork.into());
-        let died = v1::Event { at, kind, text, ..died };
-        let ward = WardId { node: died.node.as_str().into(), ward: died.ward.as_str().into() };
-        if self.fatal_requests.died(&died, self.has_stalled(&ward)) {
+        if self.fatal_requests.died(&died, self.has_stalled(id)) {
             self.add_event(died);
             self.fatal_requests.compare_releases(&self.nodes);
             // At once: a node that claims its name must get the rules with this death in them.
@@ -456,8 +449,7 @@ impl Fleet {
     pub(crate) fn send_rules(&mut self) {
         let connected: Vec<_> = self.sessions.values().cloned().collect();
         for node in connected {
-            let rules = self.fatal_requests.rules();
-            self.send(&node, Down::Rules(rules));
+            self.send(&node, Down::Rules(self.fatal_requests.rules()));
         }
     }
 
