@@ -113,16 +113,6 @@ fn only_owner() -> Option<String> {
         .map(|caller| caller.uri())
 }
 
-/// Hides a job of another owner.
-fn visible(found: Found, only: Option<&String>) -> Found {
-    match found {
-        Found::One(record) if only.is_some() && only != record.job.as_ref().map(|job| &job.owner) => {
-            Found::Nothing
-        }
-        found => found,
-    }
-}
-
 /// Removes the details of a job's error for the role `client`. The node may not trust clients with them.
 fn redacted(mut job: v1::Job) -> v1::Job {
     if access::caller().is_some_and(|caller| caller.role() == Role::Client) {
@@ -145,11 +135,12 @@ fn redacted(mut job: v1::Job) -> v1::Job {
     job
 }
 
-fn one(found: Found, id: &str) -> Result<v1::JobRecord, Error> {
+/// The job that was found for `id`. One of another owner than `only` is hidden.
+fn one(found: Found, id: &str, only: Option<&String>) -> Result<v1::JobRecord, SupervisorError> {
     match found {
-        Found::One(record) => Ok(*record),
-        Found::Nothing => Err(SupervisorError::NoSuchJob(id.to_owned()).into()),
-        Found::Several => Err(SupervisorError::WhichJob(id.to_owned()).into()),
+        Found::One(it) if only.is_none() || only == it.job.as_ref().map(|job| &job.owner) => Ok(*it),
+        Found::One(_) | Found::Nothing => Err(SupervisorError::NoSuchJob(id.to_owned())),
+        Found::Several => Err(SupervisorError::WhichJob(id.to_owned())),
     }
 }
 
@@ -198,10 +189,8 @@ impl Api {
         let mut ends = jobs.ends.subscribe();
         loop {
             let id = request.id.clone();
-            let record = one(
-                visible(jobs.store(move |store| store.find(&id)).await?, only_owner().as_ref()),
-                &request.id,
-            )?;
+            let found = jobs.store(move |store| store.find(&id)).await?;
+            let record = one(found, &request.id, only_owner().as_ref())?;
             let Some(job) = record.job.as_ref().filter(|job| request.wait && job.ended_at.is_none()) else {
                 return Ok(v1::JobRecord { job: record.job.map(redacted), ..record });
             };
@@ -220,27 +209,24 @@ impl Api {
         change: impl FnOnce(&mut JobBook, v1::Job) -> Result<v1::Job, crate::error::StoreError> + Send + 'static,
     ) -> Result<v1::Job, Error> {
         let jobs = self.jobs()?;
-        let (wanted, only) = (id.clone(), only_owner());
-        let work = move |store: &mut JobBook| match visible(store.find(&wanted)?, only.as_ref()) {
-            Found::One(record) => change(store, record.job.unwrap_or_default()).map(Ok),
-            other => Ok(Err(other)),
+        let only = only_owner();
+        let work = move |store: &mut JobBook| match one(store.find(&id)?, &id, only.as_ref()) {
+            Ok(record) => change(store, record.job.unwrap_or_default()).map(Ok),
+            Err(error) => Ok(Err(error)),
         };
         let (stopper, mut ends) = (jobs.clone(), jobs.ends.subscribe());
         let is_cancelled = |job: &&v1::Job| job.state() == v1::JobState::Cancelled;
-        let stop = move |changed: &Result<v1::Job, Found>| {
+        let stop = move |changed: &Result<v1::Job, SupervisorError>| {
             changed.iter().filter(is_cancelled).for_each(|job| stopper.stop_run(job));
         };
-        match jobs.store_and(work, stop).await? {
-            Ok(job) => {
-                // Waits until its node has heard of it.
-                let runs = || is_cancelled(&&job) && jobs.running().contains_key(&job.call_id);
-                let stopped = async { while runs() && ends.recv().await != Err(RecvError::Closed) {} };
-                let _ = timeout(LOOK_INTERVAL, stopped).await;
-                self.record(format!("job {} is {}", job.id, job_state(job.state())), actor).await;
-                Ok(redacted(job))
-            }
-            Err(found) => one(found, &id).map(|record| record.job.unwrap_or_default()),
-        }
+        let job = jobs.store_and(work, stop).await??;
+
+        // Waits until its node has heard of it.
+        let runs = || is_cancelled(&&job) && jobs.running().contains_key(&job.call_id);
+        let stopped = async { while runs() && ends.recv().await != Err(RecvError::Closed) {} };
+        let _ = timeout(LOOK_INTERVAL, stopped).await;
+        self.record(format!("job {} is {}", job.id, job_state(job.state())), actor).await;
+        Ok(redacted(job))
     }
 }
 

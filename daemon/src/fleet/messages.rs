@@ -172,19 +172,19 @@ pub(crate) type OutputAnswer = Result<(Uuid, v1::Output), Error>;
 /// What operators can ask for.
 pub(crate) enum OperatorRequest {
     /// Something about a ward: the event for the steward. With `force`, a restart picks up a rejected release.
-    Ward {
-        ward: WardId,
-        event: fn(WardId, Cause) -> Event,
-        force: bool,
-    },
+    Ward { ward: WardId, event: fn(WardId, Cause) -> Event, force: bool },
+    /// Start the wards of this group.
     StartGroup(String),
     /// An order for a node: to restart, to drain, or to undrain.
     Order(CommandKind, v1::NodeRequest),
+    /// Forget this node, which is disconnected.
     ForgetNode(String),
+    /// Tell this node to hand over to a successor.
     Upgrade(String),
     /// Let nodes accept the blocked requests to the services of a ward again.
     Unblock(WardId),
     /// The sender gets the ID of the deploy.
     Deploy(Box<v1::DeployRequest>, oneshot::Sender<String>),
+    /// The sender gets the examples of the changes.
     ReviewDeploy(v1::ReviewRequest, oneshot::Sender<v1::Review>),
 }

@@ -8,7 +8,7 @@ use wardkeep_proto::{
     Error, duration,
     v1::{self, EventKind, command, steward_message::Kind as Down},
 };
-use wardkeep_report::format::quoted;
+use wardkeep_report::{format::quoted, services::offered};
 use wardkeep_server::{
     config_diff::{self, sentence},
     deploys::Subject,
@@ -44,47 +44,38 @@ impl Fleet {
         actor: String,
     ) -> Result<Option<(Arc<str>, u64)>, Error> {
         self.check_up_is_not_upgrading()?;
-        let why = cause.clone();
-        let event = match request {
+        match request {
             OperatorRequest::Ward { ward, event, force } => {
                 self.check_ward(&ward)?;
-                let event = event(ward, why);
-                if let Event::RestartWard { ward, .. } = &event {
-                    self.check_not_deployed(Subject::Ward(&ward.ward))?;
-                    self.forget_release(ward, force, cause);
+                let event = event(ward, cause.clone());
+                let mut requester = Requester { actor, ..Requester::default() };
+                match &event {
+                    Event::RestartWard { ward, .. } => {
+                        self.check_not_deployed(Subject::Ward(&ward.ward))?;
+                        self.forget_release(ward, force, cause);
+                    }
+                    Event::StartWard { ward, .. } => self.forget_release_before_first_deploy(ward, cause),
+                    Event::StopWard { ward, .. } => requester.stopped_ward = Some(ward.clone()),
+                    _ => {}
                 }
-                if let Event::StartWard { ward, .. } = &event {
-                    self.forget_release_before_first_deploy(ward, cause);
-                }
-                event
+                self.step_for(event, &requester);
             }
-            OperatorRequest::Deploy(request, id) => {
-                let _ = id.send(self.start_deploy(*request, cause, actor)?);
-                return Ok(None);
-            }
-            OperatorRequest::ReviewDeploy(request, review) => {
-                let _ = review.send(self.review_deploy(&request, &actor));
-                return Ok(None);
-            }
+            OperatorRequest::Deploy(request, id) => _ = id.send(self.start_deploy(*request, cause, actor)?),
+            OperatorRequest::ReviewDeploy(request, to) => _ = to.send(self.review_deploy(&request, &actor)),
             OperatorRequest::StartGroup(name) => {
                 let known = self.steward.group(&name, self.now()).map(|view| view.spec.name.clone());
                 let group = known.ok_or(SupervisorError::NoSuchGroup(name))?;
-                Event::StartGroup { group, cause: why }
+                let event = Event::StartGroup { group, cause: cause.clone() };
+                self.step_for(event, &Requester { actor, ..Requester::default() });
             }
             OperatorRequest::Order(aim, wanted) => return self.give_order(aim, &wanted, cause, actor),
-            OperatorRequest::Upgrade(node) => {
-                self.upgrade(&node, cause, &actor)?;
-                return Ok(None);
-            }
+            OperatorRequest::Upgrade(node) => self.upgrade(&node, cause, &actor)?,
             OperatorRequest::Unblock(ward) => {
                 self.check_ward(&ward)?;
                 let known = self.nodes.get(&ward.node).and_then(|record| record.ward(&ward.ward));
-                let services =
-                    known.and_then(|known| known.spec.as_ref()).map(|spec| spec.services.as_slice());
-                let blocked = self.fatal_requests.to_services(services.unwrap_or_default());
+                let blocked = self.fatal_requests.to_services(known.map_or_default(offered));
                 let requests: Vec<_> = blocked.into_iter().filter_map(|blocked| blocked.request).collect();
                 self.unblock(&requests, &cause.reason, &actor);
-                return Ok(None);
             }
             OperatorRequest::ForgetNode(node) => {
                 self.check_forgettable(&node)?;
@@ -92,11 +83,8 @@ impl Fleet {
                 self.step_all(unlaunchable);
                 self.record_event(EventKind::Operator, &node, format!("forgotten: {}", cause.reason), &actor);
                 self.forget_node(node.into());
-                return Ok(None);
             }
-        };
-        let stopped_ward = if let Event::StopWard { ward, .. } = &event { Some(ward.clone()) } else { None };
-        self.step_for(event, &Requester { actor, stopped_ward, ..Requester::default() });
+        }
         Ok(None)
     }
 
@@ -111,10 +99,8 @@ impl Fleet {
             && self.check_ward(&ward).is_ok()
             && self.check_up_is_not_upgrading().is_ok()
         {
-            self.step(Event::StartWard {
-                ward,
-                cause: Cause::because(format!("schedule {} is due", schedule.name)),
-            });
+            let cause = Cause::because(format!("schedule {} is due", schedule.name));
+            self.step(Event::StartWard { ward, cause });
         }
     }
 

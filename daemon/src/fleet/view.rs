@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use chrono::Utc;
 use wardkeep_config::launch::LaunchKind;
 use wardkeep_proto::{duration, timestamp, v1};
+use wardkeep_report::services::offered;
 use wardkeep_server::wire;
 use wardkeep_steward::{MAX_DEPTH, NodeView, Phase, Steward, Time, Verdict, WardView};
 
@@ -22,8 +23,7 @@ pub(crate) fn fleet(supervisor: v1::Supervisor, from: &Fleet, now: Time) -> v1::
             ward.started_at = None;
         }
         ward.stalled_at = from.stalls.latest(view.id);
-        let services = ward.spec.as_ref().map_or_default(|spec| spec.services.as_slice());
-        ward.blocked_requests = from.fatal_requests.to_services(services);
+        ward.blocked_requests = from.fatal_requests.to_services(offered(&ward));
         ward.retry = from.steward.retry(view.id).map(|retry| wire::retry_message(retry, now));
         ward.worse_than_namesakes = from.outliers.why_kept(view.id, &ward).unwrap_or_default();
         (ward.waits_for, ward.waiting_since) = Default::default();

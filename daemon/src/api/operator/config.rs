@@ -12,7 +12,9 @@ use wardkeep_proto::{
 };
 
 use crate::{
-    api::operator::{Api, can_start, cause_and_actor, deadline, find_ward, has_run_to_its_end},
+    api::operator::{
+        Api, can_start, cause_and_actor, deadline, find_ward, has_run_to_its_end, quarantined_again,
+    },
     error::SupervisorError,
     fleet::messages::{self, FleetMessage},
 };
@@ -84,9 +86,7 @@ impl Api {
             let what = format!("start of {node}/{ward} with its new configuration");
             let seen = |fleet: &v1::Fleet| {
                 match find_ward(fleet, node, ward) {
-                    Some(now)
-                        if now.state() == v1::WardState::Quarantined && now.incarnation > incarnation =>
-                    {
+                    Some(now) if quarantined_again(&now, incarnation) => {
                         Err(format!("it is quarantined ({})", now.status))
                     }
                     Some(now) if now.state() == v1::WardState::Running && now.incarnation > incarnation => {

@@ -28,7 +28,7 @@ use wardkeep_proto::{
     timestamp,
     v1::{self, WatchEventsRequest, WatchOutputRequest, operator_server::Operator},
 };
-use wardkeep_report::names::short_name;
+use wardkeep_report::names::{find_node, short_name};
 use wardkeep_steward::{Cause, Event, WardId};
 
 use crate::{
@@ -195,16 +195,13 @@ impl Api {
         let after = self.wait(format!("{verb} of {id}"), |fleet| {
             match find_ward(fleet, &request.node, &request.ward) {
                 Some(now) if seen(&before, &now) => Ok(Some(now)),
-                Some(now) if quarantined_again(&before, &now) => {
+                Some(now) if quarantined_again(&now, before.incarnation) => {
                     Err(format!("it ended again at once and is quarantined ({})", now.status))
                 }
-                Some(now) if has_run_to_its_end(&now, before.incarnation) => {
-                    if now.failed {
-                        Err(format!("it has failed ({})", now.status))
-                    } else {
-                        Ok(Some(now))
-                    }
+                Some(now) if has_run_to_its_end(&now, before.incarnation) && now.failed => {
+                    Err(format!("it has failed ({})", now.status))
                 }
+                Some(now) if has_run_to_its_end(&now, before.incarnation) => Ok(Some(now)),
                 Some(now) => can_start(&now, before.incarnation).map(|()| None),
                 None => Err("its node has reconnected without it".to_owned()),
             }
@@ -221,14 +218,14 @@ impl Api {
         verb: &str,
         seen: fn(before: &v1::Node, now: &v1::Node) -> bool,
     ) -> Answer<v1::NodeOutcome> {
-        let before = find_node(&*self.fleet_now().await?, &request.node);
+        let before = find_node(&*self.fleet_now().await?, &request.node).cloned();
         self.request(wanted, &request.reason, &request.actor).await?;
         let before = before.unwrap_or_default();
         if request.detach {
             return Ok(Response::new(v1::NodeOutcome { before: Some(before), after: None }));
         }
         let after = self.wait(format!("{verb} of {}", request.node), |fleet| {
-            Ok(find_node(fleet, &request.node).filter(|now| seen(&before, now)))
+            Ok(find_node(fleet, &request.node).filter(|now| seen(&before, now)).cloned())
         });
         let after = Some(after.await.map_err(|late| self.explained(late, &request.node, ""))?);
         Ok(Response::new(v1::NodeOutcome { before: Some(before), after }))
@@ -239,11 +236,10 @@ impl Api {
         let fleet = self.snapshot.borrow();
         let is_away = find_node(&fleet, node)
             .is_some_and(|it| !it.attending || it.verdict() == v1::Verdict::Unreachable);
-        let why = match find_ward(&fleet, node, ward) {
-            _ if is_away => {
-                "the node does not answer; if its process has ended, its output says why".to_owned()
-            }
-            ward => ward.map_or_default(|ward| ward.status),
+        let why = if is_away {
+            "the node does not answer; if its process has ended, its output says why".to_owned()
+        } else {
+            find_ward(&fleet, node, ward).map_or_default(|ward| ward.status)
         };
         if error.reason() != "NOT_SEEN" || why.is_empty() {
             return error;
@@ -297,9 +293,9 @@ fn find_ward(fleet: &v1::Fleet, node: &str, name: &str) -> Option<v1::Ward> {
     fleet.wards.iter().find(|ward| ward.node == node && short_name(ward) == name).cloned()
 }
 
-/// Whether a ward was started and is quarantined again.
-fn quarantined_again(before: &v1::Ward, now: &v1::Ward) -> bool {
-    now.state() == v1::WardState::Quarantined && now.incarnation > before.incarnation
+/// Whether an incarnation after this one was started, and the ward is quarantined again.
+fn quarantined_again(now: &v1::Ward, before: u64) -> bool {
+    now.state() == v1::WardState::Quarantined && now.incarnation > before
 }
 
 /// Whether an incarnation after this one has ended by itself, and no other follows. A short one is never seen running.
@@ -321,10 +317,6 @@ fn can_start(now: &v1::Ward, before: u64) -> Result<(), String> {
         _ => ". The old copies keep serving",
     };
     Err(format!("{}{old}", copies.problem))
-}
-
-fn find_node(fleet: &v1::Fleet, name: &str) -> Option<v1::Node> {
-    fleet.nodes.iter().find(|node| node.info.as_ref().is_some_and(|info| info.name == name)).cloned()
 }
 
 fn boot(node: &v1::Node) -> &str {
@@ -438,7 +430,7 @@ impl Operator for Api {
             let (mut started, mut settled) = (Vec::new(), true);
             for before in &rests {
                 let Some(now) = find_ward(fleet, &before.node, short_name(before)) else { continue };
-                if quarantined_again(before, &now) {
+                if quarantined_again(&now, before.incarnation) {
                     let (node, name) = (&now.node, short_name(&now));
                     return Err(format!("{node}/{name} ended again and is quarantined ({})", now.status));
                 }
