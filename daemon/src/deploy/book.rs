@@ -11,7 +11,7 @@ use wardkeep_proto::{
     },
 };
 use wardkeep_report::{
-    names::{name_of, short_name},
+    names::{find_node, replicas, short_name},
     releases::{is_reachable, of_ward},
 };
 use wardkeep_server::deploys::{Subject, is_undo, is_watched, releases::judge};
@@ -35,20 +35,14 @@ const RECORDED_FOR: Duration = Duration::from_hours(12);
 /// What the supervisor has to do. Orders follow once the records before them are stored.
 #[derive(Clone, Debug)]
 pub(crate) enum Effect {
-    Record {
-        deploy: Box<Deploy>,
-        reason: String,
-        actor: String,
-    },
+    /// Add the state of a deploy to the history.
+    Record { deploy: Box<Deploy>, reason: String, actor: String },
+    /// Add the releases of a service to the history.
     RecordReleases(ServiceReleases),
-    Order {
-        node: String,
-        order: Box<TrialOrder>,
-    },
-    Tell {
-        node: String,
-        releases: ServiceReleases,
-    },
+    /// Give a node its part of a stage.
+    Order { node: String, order: Box<TrialOrder> },
+    /// Tell a node the releases of a service.
+    Tell { node: String, releases: ServiceReleases },
     /// Begin the undo that a watch asks for.
     Undo(Box<DeployRequest>),
 }
@@ -91,10 +85,8 @@ impl Book {
         let mut book = Self::default();
         for event in events {
             if let Some(releases) = event.releases.as_deref() {
-                book.services.insert(
-                    releases.ward.clone(),
-                    Service { releases: releases.clone(), recorded_at: date(event.at) },
-                );
+                let service = Service { releases: releases.clone(), recorded_at: date(event.at) };
+                book.services.insert(releases.ward.clone(), service);
             }
             let Some(deploy) = event.deploy.as_deref() else { continue };
             match book.deploys.iter_mut().find(|it| it.id == deploy.id) {
@@ -292,7 +284,7 @@ impl Book {
         let deploy = &mut self.deploys[index];
         let before = place(deploy);
         callers::add_up(deploy, fleet);
-        super::advance(deploy, now, |node| !fleet.nodes.iter().any(|it| name_of(it) == node));
+        super::advance(deploy, now, |node| find_node(fleet, node).is_none());
         if (before.0, deploy.stage()) == (Stage::Prepare, Stage::Start)
             && !is_undo(deploy)
             && let Subject::Ward(ward) = Subject::of(deploy)
@@ -467,7 +459,7 @@ fn note_copies_outside(deploy: &mut Deploy, fleet: &Fleet) {
 }
 
 fn may_run(fleet: &Fleet, ward: &Ward) -> bool {
-    let has_left = fleet.nodes.iter().any(|it| name_of(it) == ward.node && it.left);
+    let has_left = find_node(fleet, &ward.node).is_some_and(|it| it.left);
     !has_left && ward.state() != WardState::Stopped
 }
 
@@ -495,12 +487,7 @@ fn order_for(deploy: &Deploy, target: &DeployTarget, fleet: &Fleet) -> TrialOrde
         diff,
         image: if follows { target.image.clone() } else { image },
         follows,
-        is_only_node: fleet
-            .wards
-            .iter()
-            .filter(|it| short_name(it) == target.ward && may_run(fleet, it))
-            .count()
-            <= 1,
+        is_only_node: replicas(fleet, &target.ward).filter(|it| may_run(fleet, it)).count() <= 1,
         stops_first: deploy.stops_first && !follows,
         check,
         requests: Vec::new(),

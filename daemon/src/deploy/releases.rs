@@ -171,14 +171,10 @@ pub(super) fn register(service: &mut ServiceReleases, deploy: &mut Deploy) {
         service.current = from;
     }
     if !is_undo(deploy) && new.is_some() {
-        put_on_trial(service, deploy);
+        service.on_trial = deploy.to_release;
+        service.deploy.clone_from(&deploy.id);
     }
     trim(service);
-}
-
-fn put_on_trial(service: &mut ServiceReleases, deploy: &Deploy) {
-    service.on_trial = deploy.to_release;
-    service.deploy.clone_from(&deploy.id);
 }
 
 fn set_state(release: &mut ServiceRelease, state: State, deploy: &Deploy, now: DateTime<Utc>) {
@@ -210,13 +206,7 @@ pub(super) fn conclude(
     if is_undo(deploy) {
         if has_passed {
             let is_for_some = deploy.request.as_ref().is_some_and(|it| !it.nodes.is_empty());
-            reject(
-                service,
-                deploy,
-                (deploy.from_release, deploy.to_release),
-                is_for_some && runs_elsewhere,
-                now,
-            );
+            reject(service, deploy, is_for_some && runs_elsewhere, now);
             service.has_gone_back = true;
         }
         return;
@@ -237,19 +227,16 @@ pub(super) fn conclude(
     if deploy.outcome() == Outcome::Worse || deploy.stopped_by_undo {
         // One machine must not take a release away from all those on which it has passed.
         let is_local = release.state() == State::Passed;
-        reject(service, deploy, (deploy.to_release, deploy.from_release), is_local, now);
+        reject(service, deploy, is_local, now);
     } else if release.state() == State::Untried {
         set_state(release, State::NotProven, deploy, now);
     }
 }
 
-fn reject(
-    service: &mut ServiceReleases,
-    deploy: &Deploy,
-    (bad, instead): (u32, u32),
-    is_local: bool,
-    now: DateTime<Utc>,
-) {
+/// Rejects the release that an undo has left, or that another deploy has tried. `is_local`: only on its nodes.
+fn reject(service: &mut ServiceReleases, deploy: &Deploy, is_local: bool, now: DateTime<Utc>) {
+    let bad = if is_undo(deploy) { deploy.from_release } else { deploy.to_release };
+    let instead = if is_undo(deploy) { deploy.to_release } else { deploy.from_release };
     let Some(release) = get(service, bad).filter(|_| bad != instead) else { return };
     if is_local {
         release

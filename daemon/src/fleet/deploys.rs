@@ -107,11 +107,8 @@ impl Fleet {
         };
         let id = begun.id.clone();
         self.deploy_contents.begin(&id, supplied);
-        self.deploys.begin(
-            v1::Deploy { methods: methods.into_iter().collect(), release, supplied_requests, ..begun },
-            &cause.reason,
-            &actor,
-        );
+        let begun = v1::Deploy { methods: Vec::from_iter(methods), release, supplied_requests, ..begun };
+        self.deploys.begin(begun, &cause.reason, &actor);
         self.carry_out_deploys();
         Ok(id)
     }
@@ -270,11 +267,8 @@ impl Fleet {
                 Effect::Order { node, order } => self.order_trial(&node, *order),
                 Effect::Undo(request) => self.undo_for_watch(*request),
                 Effect::Tell { node, releases } => {
-                    self.command(
-                        &node,
-                        Kind::Releases(releases.into()),
-                        &Cause::because("they have changed"),
-                    );
+                    let cause = Cause::because("they have changed");
+                    self.command(&node, Kind::Releases(releases.into()), &cause);
                 }
             }
         }

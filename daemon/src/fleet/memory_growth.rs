@@ -82,17 +82,16 @@ impl Window {
     }
 
     fn add(&mut self, at: Duration, bytes: u64) {
-        let last = self.slices.back_mut();
-        let since = last.as_ref().map(|slice| at.saturating_sub(slice.began));
-        match (last, since) {
-            (Some(slice), Some(since)) if since < self.slice => {
-                (slice.least, slice.most) = (slice.least.min(bytes), slice.most.max(bytes));
+        if let Some(last) = self.slices.back_mut() {
+            let since = at.saturating_sub(last.began);
+            if since < self.slice {
+                last.least = last.least.min(bytes);
+                last.most = last.most.max(bytes);
                 return;
             }
-            (Some(_), Some(since)) if since > self.slice * MAX_GAP_SLICES => {
-                self.drop_first(self.slices.len())
+            if since > self.slice * MAX_GAP_SLICES {
+                self.drop_first(self.slices.len());
             }
-            _ => {}
         }
         if self.warmup_left > 0 && !self.slices.is_empty() {
             self.warmup_left -= 1;

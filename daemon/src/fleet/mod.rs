@@ -223,12 +223,8 @@ impl Fleet {
             let throttle =
                 &mut self.denied_events[usize::from(error.code == tonic::Code::PermissionDenied as i32)];
             if error.domain == access::DOMAIN && throttle.admits(&error.what, Instant::now()) {
-                self.add_event(effects::new_event(
-                    v1::EventKind::Denied,
-                    &error.node,
-                    "",
-                    error.what.clone(),
-                ));
+                let event = effects::new_event(v1::EventKind::Denied, &error.node, "", error.what.clone());
+                self.add_event(event);
             }
             self.outbox.error(error);
         }

@@ -12,7 +12,7 @@ use wardkeep_steward::{Cause, Event, Phase, Steward, WardId};
 
 use crate::fleet::{
     decision::{Decision, Requester},
-    node_record::{Nodes, live_ward, session},
+    node_record::{Nodes, session},
 };
 
 /// A ward that does not run this long after its restart ends the rollout.
@@ -97,11 +97,10 @@ impl Rollout {
     fn restart_next(&mut self, steward: &Steward) -> Option<Decision> {
         loop {
             let ward = self.waiting.pop_front()?;
-            let quarantined = || steward.ward(&ward).filter(|view| view.phase == Phase::Quarantined);
-            if let Some(incarnation) =
-                live_ward(steward, &ward).or_else(quarantined).map(|view| view.incarnation)
+            if let Some(view) = steward.ward(&ward)
+                && matches!(view.phase, Phase::Running | Phase::Starting | Phase::Quarantined)
             {
-                self.current = Some((ward.clone(), incarnation, Instant::now()));
+                self.current = Some((ward.clone(), view.incarnation, Instant::now()));
                 let requester = Requester { actor: self.actor.clone(), ..Requester::default() };
                 let event = Event::RestartWard { ward, cause: self.cause.clone() };
                 return Some(Decision::Step { event, requester });

@@ -38,15 +38,14 @@ impl Snapshots {
         directory: watch::Sender<Arc<v1::DirectoryView>>,
         watchers: watch::Sender<()>,
     ) -> Self {
-        let (published_at, interval) = (Instant::now(), MIN_INTERVAL);
         Self {
             fleet,
             directory,
             watchers,
             state_changed: true,
             counters_changed: false,
-            published_at,
-            interval,
+            published_at: Instant::now(),
+            interval: MIN_INTERVAL,
         }
     }
 

@@ -44,23 +44,7 @@ pub(crate) fn node(info: &v1::NodeInfo) -> Result<Uuid, String> {
     name("node", &info.name)?;
     let boot = Uuid::parse_str(&info.boot_id).ok().filter(|boot| boot.get_version_num() == 7);
     let boot = boot.ok_or("its boot ID is not a UUIDv7")?;
-    self::info(info)?;
-    Ok(boot)
-}
 
-/// Checks the groups that a node declares.
-pub(crate) fn groups(groups: &[v1::GroupSpec]) -> Result<(), String> {
-    check_count("groups", groups.len(), MAX_WARDS)?;
-    for group in groups {
-        if !group.parent.is_empty() {
-            name("group", &group.parent)?;
-        }
-        name("group", &group.name)?;
-    }
-    Ok(())
-}
-
-fn info(info: &v1::NodeInfo) -> Result<(), String> {
     for (what, text) in [
         ("machine", &info.machine),
         ("zone", &info.zone),
@@ -74,10 +58,23 @@ fn info(info: &v1::NodeInfo) -> Result<(), String> {
     check_count("wards that were cut off", info.cut_off.len(), MAX_WARDS)?;
     info.cut_off.iter().try_for_each(|ward| name("ward", ward))?;
     check_count("labels", info.labels.len(), MOST_ENTRIES)?;
-    info.labels.iter().try_for_each(|(key, value)| {
+    for (key, value) in &info.labels {
         plain("label", key)?;
-        plain("label", value)
-    })
+        plain("label", value)?;
+    }
+    Ok(boot)
+}
+
+/// Checks the groups that a node declares.
+pub(crate) fn groups(groups: &[v1::GroupSpec]) -> Result<(), String> {
+    check_count("groups", groups.len(), MAX_WARDS)?;
+    for group in groups {
+        if !group.parent.is_empty() {
+            name("group", &group.parent)?;
+        }
+        name("group", &group.name)?;
+    }
+    Ok(())
 }
 
 /// Checks the description of a ward.
@@ -97,7 +94,7 @@ pub(crate) fn ward(spec: &v1::WardSpec) -> Result<(), String> {
         .into_iter()
         .try_for_each(|it| wardkeep_proto::protocol::http::check_paths(it))?;
     if !spec.release_with.is_empty() {
-        wardkeep_server::wire::check_name("ward", &spec.release_with)?;
+        name("ward", &spec.release_with)?;
     }
     wardkeep_proto::protocol::http::hosts::check(&spec.hosts)?;
     spec.services.iter().try_for_each(|service| plain("service", service))
