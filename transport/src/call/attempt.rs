@@ -26,7 +26,7 @@ use crate::{
     Attempt, AttemptError, CallError, Ending,
     call::{AttemptOutcome, Call, Verdict, lost, progress::Progress},
     connection::BoxError,
-    members::Endpoint,
+    members::{Endpoint, service_and_name},
 };
 
 /// An attempt. The call that started it has one clone, and the future that runs it has another.
@@ -43,26 +43,6 @@ pub(crate) struct RunningAttempt {
 }
 
 impl RunningAttempt {
-    pub(super) fn new(
-        call: Arc<Call>,
-        link: Arc<Endpoint>,
-        number: u32,
-        is_alone: bool,
-        room_needed: Option<usize>,
-        keeps_allowance: bool,
-        started: Instant,
-    ) -> Self {
-        link.asked(started, number as usize <= call.rules.first);
-        let options = AttemptOptions {
-            is_retry: number > 1 && is_alone,
-            room_needed,
-            keeps_allowance,
-            is_recorded: call.is_recorded,
-            is_tied: call.rules.tied.is_some(),
-        };
-        Self { call, link, number, is_alone, options, started, progress: Arc::default() }
-    }
-
     /// Sends the request and judges the reply. Dropping the future resets the stream.
     pub(super) async fn run(self) -> AttemptOutcome {
         let span = self.span();
@@ -165,10 +145,7 @@ impl RunningAttempt {
     fn span(&self) -> Span {
         let Self { call, link, number, .. } = self;
         // Evaluated only if the span is enabled.
-        let path = || {
-            let path = call.context.method.trim_start_matches('/');
-            path.split_once('/').unwrap_or((path, ""))
-        };
+        let path = || service_and_name(&call.context.method);
         let address = || {
             let address = link.peer.uri.split("//").last().unwrap_or_default();
             address.rsplit_once(':').unwrap_or((address, ""))

@@ -28,6 +28,7 @@ use wardkeep_balance::{
 };
 use wardkeep_proto::{
     Error,
+    attempt::AttemptOptions,
     error::Code,
     headers::LOST,
     protocol::http::message::HttpReply,
@@ -71,6 +72,10 @@ impl Started {
     fn end(&mut self, now: Instant, ending: Ending, outcome: Option<AttemptOutcome>, answer: u32) {
         let (took, phase) = (now - self.attempt.started, self.attempt.progress.phase());
         self.end = Some(End { took, phase, ending, outcome, answer });
+    }
+
+    fn outcome(&self) -> Option<&AttemptOutcome> {
+        self.end.as_ref()?.outcome.as_ref()
     }
 
     fn summary(&self) -> Attempt {
@@ -212,8 +217,23 @@ impl RunningAttempts {
         self.call.shared.stats.attempts.fetch_add(1, Relaxed);
         let number = self.begun.len() as u32 + 1;
         let is_alone = self.begun.iter().all(|begun| begun.running.is_none());
-        let attempt =
-            RunningAttempt::new(self.call.clone(), link, number, is_alone, room_needed, keeps_allowance, now);
+        link.asked(now, number as usize <= self.call.rules.first);
+
+        let attempt = RunningAttempt {
+            call: self.call.clone(),
+            link,
+            number,
+            is_alone,
+            options: AttemptOptions {
+                is_retry: number > 1 && is_alone,
+                room_needed,
+                keeps_allowance,
+                is_recorded: self.record.is_some(),
+                is_tied: self.call.rules.tied.is_some(),
+            },
+            started: now,
+            progress: Arc::default(),
+        };
         let running: BoxFuture<_> = Box::pin(attempt.clone().run());
         let reason = if number == 1 {
             AttemptReason::First
@@ -320,7 +340,7 @@ impl RunningAttempts {
 
     /// The attempt with the best HTTP reply, if all have failed. Callers get a program's own page rather than our error.
     fn reply_of_program(&self) -> Option<u32> {
-        let has_page = |begun: &Started| match begun.end.as_ref().and_then(|end| end.outcome.as_ref()) {
+        let has_page = |begun: &Started| match begun.outcome() {
             Some(AttemptOutcome::Refused(_, reply, _)) => HttpReply::of(reply).is_some(),
             _ => false,
         };
@@ -349,7 +369,7 @@ impl RunningAttempts {
     /// What became of each attempt, for the error of a failed call.
     pub(crate) fn reports(&self) -> Vec<Report> {
         let report = |begun: &Started| {
-            let outcome = begun.end.as_ref().and_then(|end| end.outcome.as_ref());
+            let outcome = begun.outcome();
             let is_running = begun.end.is_none();
             Report {
                 attempt: begun.summary(),

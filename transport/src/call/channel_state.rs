@@ -84,6 +84,13 @@ pub struct Method {
     pub if_safe: Option<Arc<Method>>,
 }
 
+impl Method {
+    fn new(path: &str, plan: Plan, timings: Timings) -> Self {
+        let key = affinity::hash(path.as_bytes());
+        Self { path: path.into(), key, plan, streams_replies: false, timings, if_safe: None }
+    }
+}
+
 /// The methods that were called.
 pub struct KnownMethods {
     pub called: HashMap<Arc<str>, Arc<Method>>,
@@ -121,9 +128,8 @@ impl Shared {
         let fresh = || Arc::new(Mutex::new(Window::new(Instant::now())));
         let method = |path: &str, timings| {
             let streams_replies = declared.shapes.get(path).is_some_and(|shape| shape.server_streaming);
-            let (key, plan) =
-                (affinity::hash(path.as_bytes()), declared.plan_for_wards(path, self.members.declared(path)));
-            Arc::new(Method { path: path.into(), key, plan, streams_replies, timings, if_safe: None })
+            let plan = declared.plan_for_wards(path, self.members.declared(path));
+            Arc::new(Method { streams_replies, ..Method::new(path, plan, timings) })
         };
         if std::mem::replace(declarations, latest) != latest {
             for (path, known) in methods.iter_mut().filter(|(path, _)| !is_http(path)) {
@@ -131,25 +137,13 @@ impl Shared {
             }
         }
         if is_http(path) {
-            let route = |is_safe, if_safe| {
-                let (key, plan) = (affinity::hash(path.as_bytes()), declared.plan_for_http(is_safe));
-                Arc::new(Method {
-                    path: path.into(),
-                    key,
-                    plan,
-                    streams_replies: false,
-                    timings: fresh(),
-                    if_safe,
-                })
-            };
             // A proxy names few routes at a time, but they change.
             if methods.len() >= 2 * MAX_METHODS {
                 methods.retain(|path, _| !is_http(path));
             }
-            return methods
-                .entry(path.into())
-                .or_insert_with(|| route(false, Some(route(true, None))))
-                .clone();
+            let requests = |is_safe| Method::new(path, declared.plan_for_http(is_safe), fresh());
+            let route = || Arc::new(Method { if_safe: Some(Arc::new(requests(true))), ..requests(false) });
+            return methods.entry(path.into()).or_insert_with(route).clone();
         }
         if methods.len() < MAX_METHODS {
             return methods.entry(path.into()).or_insert_with(|| method(path, fresh())).clone();

@@ -137,7 +137,6 @@ pub fn call(
             started,
             allowed,
             began: Notify::new(),
-            is_recorded: record.is_some(),
         });
 
         // 4. The attempts run, and one of them wins.

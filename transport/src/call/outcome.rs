@@ -49,8 +49,6 @@ pub struct Call {
     pub(crate) allowed: Duration,
     /// Notified when a member says that it has begun the work.
     pub(crate) began: Notify,
-    /// A proxy keeps a record of it.
-    pub(crate) is_recorded: bool,
 }
 
 impl Call {

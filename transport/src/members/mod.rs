@@ -5,5 +5,8 @@ mod table;
 mod targets;
 mod view;
 
-pub(crate) use self::targets::{CallTargets, Order, PickRequest};
 pub use self::{endpoint::*, table::*};
+pub(crate) use self::{
+    targets::{CallTargets, Order, PickRequest},
+    view::service_and_name,
+};

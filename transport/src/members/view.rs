@@ -44,7 +44,7 @@ impl Eligible {
     }
 }
 
-fn service_and_name(path: &str) -> (&str, &str) {
+pub(crate) fn service_and_name(path: &str) -> (&str, &str) {
     let path = path.trim_start_matches('/');
     path.split_once('/').unwrap_or((path, ""))
 }

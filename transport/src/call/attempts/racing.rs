@@ -147,8 +147,7 @@ impl RunningAttempts {
 
     /// Of the replies that are declined, the caller gets that of the earliest attempt.
     fn earliest_if_declined(&self, number: u32) -> u32 {
-        let outcome = self.begun[number as usize - 1].end.as_ref().and_then(|end| end.outcome.as_ref());
-        match (outcome, self.declined) {
+        match (self.begun[number as usize - 1].outcome(), self.declined) {
             (Some(AttemptOutcome::Declined(..)), Some((earliest, _))) => earliest,
             _ => number,
         }

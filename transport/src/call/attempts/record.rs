@@ -1,7 +1,5 @@
 //! Describes the attempts of a call for the record of a proxy.
 
-use std::time::Duration;
-
 use http::Response;
 use tonic::body::Body;
 use wardkeep_balance::AttemptPhase;
@@ -13,7 +11,7 @@ use wardkeep_proto::{
     v1::AttemptEnding,
 };
 
-use super::{RunningAttempts, Started};
+use super::RunningAttempts;
 use crate::{call::AttemptOutcome, originated_here, records::SentCall};
 
 /// Notes how an attempt has ended, and takes out of its reply what the node has added for that.
@@ -51,12 +49,6 @@ fn read_notes_of_node(noted: &mut Attempt, reply: &mut Response<Body>) {
     noted.would_be_limited = remove_header(head, &WOULD_LIMIT).is_some();
 }
 
-impl Started {
-    fn took(&self) -> Duration {
-        self.end.as_ref().map_or_else(|| self.attempt.started.elapsed(), |end| end.took)
-    }
-}
-
 impl RunningAttempts {
     /// Call it once, when the call is over.
     pub(super) fn take_record(&mut self) -> SentCall {
@@ -65,14 +57,14 @@ impl RunningAttempts {
         for (noted, begun) in attempts.iter_mut().zip(&self.begun) {
             noted.member = Some(begun.attempt.link.name.clone());
             noted.started_after = begun.attempt.started - call.started;
-            noted.took = begun.took();
+            noted.took = begun.end.as_ref().map_or_else(|| begun.attempt.started.elapsed(), |end| end.took);
             if let Some(resent_at) = begun.attempt.progress.resent_at.get() {
                 let began = *resent_at - begun.attempt.started;
                 let lost = Run { fault: Some((began, AttemptEnding::Lost)), ..Run::default() };
                 noted.runs = Some(vec![lost, Run { began, ..Run::default() }]);
             }
             // An error of the channel is stored only if the caller gets it, so nobody could look up this ID.
-            let undelivered = begun.end.as_ref().and_then(|end| end.outcome.as_ref()?.error());
+            let undelivered = begun.outcome().and_then(AttemptOutcome::error);
             if let Some(error) = undelivered.filter(|error| originated_here(error)) {
                 noted.reply.explain("", error.what());
             }
