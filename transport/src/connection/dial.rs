@@ -32,7 +32,7 @@ use crate::{
 
 const NO_ADDRESS: &str = "the host name has no address";
 
-/// Opens a connection to one member, with TLS if it has that, and speaks nothing on it.
+/// Opens a connection to one member, within a time limit and with TLS if it has that, and speaks nothing on it.
 pub type Connect = Arc<dyn Fn() -> BoxFuture<Result<Box<dyn Io>, BoxError>> + Send + Sync>;
 
 /// Makes the way to a member that speaks plain HTTP.

@@ -4,7 +4,7 @@
 //! `OPTIONS *` until it has answered once, and when it leaves requests unanswered. Any answer will do. At other times a check
 //! only connects, so the server's log stays clean.
 
-use std::{sync::MutexGuard, time::Duration};
+use std::time::Duration;
 
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Uri, Version, header, response::Parts};
 use http_body_util::{BodyExt as _, Limited};
@@ -69,10 +69,7 @@ fn remedy(status: StatusCode) -> &'static str {
 
 /// What requests and checks have shown of a server.
 #[derive(Default)]
-pub(super) struct Health(Mutex<State>);
-
-#[derive(Default)]
-struct State {
+pub(super) struct Health {
     /// It has answered since it last refused a connection.
     has_answered: bool,
     /// Since when it owes a sign of life. Mostly, that is when the first request after its last reply was sent.
@@ -88,7 +85,12 @@ struct State {
     is_probe_redirected: bool,
 }
 
-impl State {
+impl Health {
+    fn answered(&mut self) {
+        self.has_answered = true;
+        self.note_reaction(Instant::now());
+    }
+
     fn note_reaction(&mut self, now: Instant) {
         self.unanswered_since = None;
         self.answered_at = Some(now);
@@ -105,42 +107,30 @@ impl State {
 
 /// Counts a request as waiting until it is dropped.
 pub(super) struct Waiting<'a> {
-    health: &'a Health,
+    health: &'a Mutex<Health>,
     /// Other requests were waiting for the server when it began.
     pub(super) has_company: bool,
 }
 
-impl Waiting<'_> {
-    pub(super) fn answered(self) {
-        self.health.answered();
-    }
-}
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        self.health.state().waiting -= 1;
-    }
-}
-
-impl Health {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock()
-    }
-
-    pub(super) fn asked(&self, headers: &HeaderMap) -> Waiting<'_> {
-        let mut state = self.state();
+impl<'a> Waiting<'a> {
+    pub(super) fn begin(health: &'a Mutex<Health>, headers: &HeaderMap) -> Self {
+        let mut state = health.lock();
         if state.unanswered_since.is_none() {
             state.unanswered_since = Some(Instant::now());
             state.host = headers.get(header::HOST).cloned();
         }
         state.waiting += 1;
-        Waiting { health: self, has_company: state.waiting > 1 }
+        Self { health, has_company: state.waiting > 1 }
     }
 
-    fn answered(&self) {
-        let mut state = self.state();
-        state.has_answered = true;
-        state.note_reaction(Instant::now());
+    pub(super) fn answered(self) {
+        self.health.lock().answered();
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.health.lock().waiting -= 1;
     }
 }
 
@@ -155,11 +145,11 @@ impl Upstream {
         if let Some(probe) = &self.settings.probe {
             return self.probe(probe, host).await;
         }
-        if !self.health.state().has_answered {
+        if !self.health.lock().has_answered {
             return self.greet(host).await;
         }
 
-        let is_silent = self.health.state().look_for_silence(Instant::now());
+        let is_silent = self.health.lock().look_for_silence(Instant::now());
         let checked = if is_silent {
             self.ping().await
         } else {
@@ -167,26 +157,26 @@ impl Upstream {
         };
         if checked.is_err() {
             // The next process at this address has to load, too.
-            self.health.state().has_answered = false;
+            self.health.lock().has_answered = false;
         }
         Ok(checked?)
     }
 
     /// It has answered before an upgrade, so checks need not find out whether it has loaded.
     pub fn assume_loaded(&self) {
-        self.health.state().has_answered = true;
+        self.health.lock().has_answered = true;
     }
 
     /// Whether its probe passes only by a redirect to https. Frameworks send that before any handler runs.
     pub fn is_probe_redirected(&self) -> bool {
-        self.health.state().is_probe_redirected
+        self.health.lock().is_probe_redirected
     }
 
     async fn probe(&self, probe: &Uri, host: &str) -> Result<(), Unwell> {
         let reply = self.ask(Method::GET, probe, probe.host().unwrap_or(host)).await?;
         let is_to_https =
             reply.headers.get(header::LOCATION).is_some_and(|to| to.as_bytes().starts_with(b"https://"));
-        self.health.state().is_probe_redirected = reply.status.is_redirection() && is_to_https;
+        self.health.lock().is_probe_redirected = reply.status.is_redirection() && is_to_https;
         match reply.status.as_u16() {
             200..400 => Ok(()),
             _ => Err(Unwell::Probe(reply.status)),
@@ -196,7 +186,7 @@ impl Upstream {
     /// Asks for the server's first answer.
     async fn greet(&self, host: &str) -> Result<(), Unwell> {
         let greetings = {
-            let mut state = self.health.state();
+            let mut state = self.health.lock();
             state.greetings = state.greetings.wrapping_add(1);
             state.greetings
         };
@@ -204,12 +194,12 @@ impl Upstream {
         let target = if greetings % 2 == 1 { self.whole_server() } else { Uri::from_static("/") };
         match self.ask(Method::OPTIONS, &target, host).await {
             Ok(_) => {
-                self.health.answered();
+                self.health.lock().answered();
                 Ok(())
             }
             Err(Failure::Closed(_)) => Err(Unwell::Closes),
             Err(unsent @ Failure::Unsent(_)) => {
-                self.health.state().greetings = 0;
+                self.health.lock().greetings = 0;
                 Err(unsent.into())
             }
             Err(other) => Err(other.into()),
@@ -226,12 +216,12 @@ impl Upstream {
     /// # Errors
     /// Fails if it accepts no connection.
     pub async fn ping(&self) -> Result<(), Failure> {
-        let host = self.health.state().host.clone();
+        let host = self.health.lock().host.clone();
         let host = host.as_ref().and_then(|host| host.to_str().ok()).unwrap_or("localhost");
         match self.ask(Method::OPTIONS, &self.whole_server(), host).await {
             Err(unsent @ Failure::Unsent(_)) => Err(unsent),
             _ => {
-                self.health.state().note_reaction(Instant::now());
+                self.health.lock().note_reaction(Instant::now());
                 Ok(())
             }
         }
@@ -271,18 +261,18 @@ mod tests {
 
     #[test]
     fn a_server_is_asked_again_only_while_a_request_waits() {
-        let health = Health::default();
+        let health = Mutex::new(Health::default());
         let is_silent_after =
-            |seconds| health.state().look_for_silence(Instant::now() + Duration::from_secs(seconds));
+            |seconds| health.lock().look_for_silence(Instant::now() + Duration::from_secs(seconds));
 
-        let request = health.asked(&HeaderMap::new());
+        let request = Waiting::begin(&health, &HeaderMap::new());
         assert!(is_silent_after(2));
-        health.answered();
+        health.lock().answered();
         drop(request);
         assert!(!is_silent_after(60));
 
-        let long_poll = health.asked(&HeaderMap::new());
-        health.answered();
+        let long_poll = Waiting::begin(&health, &HeaderMap::new());
+        health.lock().answered();
         assert!(!is_silent_after(2));
         assert!(is_silent_after(11));
         drop(long_poll);

@@ -14,15 +14,14 @@ mod tests;
 
 use std::{future::poll_fn, sync::Arc, task::Poll, time::Duration};
 
-use futures_util::future::BoxFuture;
 use http::{Response, Uri};
 use hyper::{body::Incoming, client::conn::TrySendError};
 use tonic::{Status, body::Body};
 use tower::BoxError;
-use wardkeep_proto::tls::Io;
+use wardkeep_proto::sync::Mutex;
 
 use self::{
-    health::Health,
+    health::{Health, Waiting},
     pool::{Connection, Pool, Reuse},
     request::Upload,
 };
@@ -31,9 +30,7 @@ pub use self::{
     request::Request,
     single::send_single,
 };
-
-/// Opens a connection to the server, within a time limit.
-pub type Connect = Arc<dyn Fn() -> BoxFuture<'static, Result<Box<dyn Io>, BoxError>> + Send + Sync>;
+pub use crate::connection::Connect;
 
 /// How to talk to a server.
 #[derive(Clone, Debug, Default)]
@@ -95,13 +92,13 @@ fn after_ready_tasks() -> impl Future<Output = ()> {
 pub struct Upstream {
     settings: Settings,
     pool: Arc<Pool>,
-    health: Health,
+    health: Mutex<Health>,
 }
 
 impl Upstream {
     /// It connects when it is first used.
     pub fn new(connect: Connect, settings: Settings) -> Arc<Self> {
-        Arc::new(Self { settings, pool: Pool::new(connect), health: Health::default() })
+        Arc::new(Self { settings, pool: Pool::new(connect), health: Mutex::default() })
     }
 
     /// Closes the connections that have no request. Some servers wait for those before they exit.
@@ -111,7 +108,7 @@ impl Upstream {
 
     /// Ends all requests in progress, and all later ones.
     pub fn close(&self) {
-        self.pool.close();
+        self.pool.closed.cancel();
     }
 
     /// Sends a request, and returns the reply to its call. Dropping either cancels the request. `on_resend` is called if a safe
@@ -128,7 +125,7 @@ impl Upstream {
         let mut connection = self.connection(request, reuse).await?;
         let message = request.for_hyper(connection.is_http2()).map_err(Failure::BadRequest)?;
 
-        let waiting = self.health.asked(message.headers());
+        let waiting = Waiting::begin(&self.health, message.headers());
         // Under load, all requests take each step together. Its code is then in the processor's cache, which saves a fifth of the time.
         let is_busy = waiting.has_company;
         if is_busy {

@@ -57,7 +57,7 @@ pub(super) struct Pool {
     idle: Mutex<Vec<Idle>>,
     /// The requests of HTTP/2 share one for each runtime.
     shared: tokio::sync::Mutex<Vec<Http2>>,
-    closed: CancellationToken,
+    pub(super) closed: CancellationToken,
 }
 
 struct Http1 {
@@ -104,10 +104,6 @@ impl Pool {
     pub(super) fn new(connect: Connect) -> Arc<Self> {
         let (idle, shared, closed) = Default::default();
         Arc::new(Self { connect, idle, shared, closed })
-    }
-
-    pub(super) fn close(&self) {
-        self.closed.cancel();
     }
 
     /// Closes the connections that have been idle for so long.

@@ -1,3 +1,4 @@
+use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, Method, header, uri::PathAndQuery};
 use http_body_util::{BodyExt as _, Full};
 use tokio::{
@@ -7,6 +8,7 @@ use tokio::{
 use wardkeep_proto::{
     protocol::http::message::{HttpReply, HttpRequest},
     sync::Mutex,
+    tls::Io,
 };
 
 use super::*;
