@@ -5,7 +5,6 @@ use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use tokio::{
     net::lookup_host,
-    sync::Notify,
     time::{sleep, timeout},
 };
 
@@ -20,16 +19,16 @@ const TIMEOUT: Duration = Duration::from_secs(12);
 /// How long the first calls wait for all names.
 const FIRST_WAIT: Duration = Duration::from_secs(1);
 
-/// Runs until it is dropped. `changed` is notified when the list may have new names.
-pub(super) async fn follow(roster: Arc<Roster>, changed: Arc<Notify>) {
+/// Runs until it is dropped.
+pub(super) async fn follow(roster: Arc<Roster>) {
     let end_wait = async {
         sleep(FIRST_WAIT).await;
         roster.change(|list| std::mem::take(&mut list.waits_for_names));
     };
-    tokio::join!(repeat(&roster, &changed), end_wait);
+    tokio::join!(repeat(&roster), end_wait);
 }
 
-async fn repeat(roster: &Arc<Roster>, changed: &Notify) {
+async fn repeat(roster: &Arc<Roster>) {
     let (mut suspicions, mut failing) = (roster.members.suspicions(), BTreeSet::new());
     loop {
         let names = roster.list.lock().names();
@@ -56,7 +55,7 @@ async fn repeat(roster: &Arc<Roster>, changed: &Notify) {
         };
         tokio::select! {
             () = pause => {}
-            () = changed.notified() => {}
+            () = roster.names_changed.notified() => {}
         }
     }
 }

@@ -43,8 +43,10 @@ pub(crate) struct Roster {
     /// What a later process needs to find the nodes without the directory.
     pub(crate) to_store: watch::Sender<v1::DirectoryView>,
     checks_health: bool,
-    /// Set once the task runs that looks up names. Notified when there may be new ones.
-    names: Mutex<Option<Arc<Notify>>>,
+    /// Whether the task runs that looks up names.
+    follows_names: Mutex<bool>,
+    /// Tells that task that there may be new ones.
+    names_changed: Notify,
 }
 
 impl Roster {
@@ -58,7 +60,8 @@ impl Roster {
             has_left_directory: CancellationToken::new(),
             to_store: watch::Sender::default(),
             checks_health,
-            names: Mutex::default(),
+            follows_names: Mutex::new(false),
+            names_changed: Notify::new(),
         });
         roster.follow_names();
         roster.change(|_| true);
@@ -159,18 +162,11 @@ impl Roster {
     /// Has the names in the list looked up now, and from now on.
     fn follow_names(self: &Arc<Self>) {
         let has_names = !self.list.lock().names().is_empty();
-        match &mut *self.names.lock() {
-            Some(changed) => changed.notify_one(),
-            names if has_names => {
-                let changed = Arc::new(Notify::new());
-                *names = self
-                    .members
-                    .channel_shared
-                    .tasks
-                    .run(dns::follow(self.clone(), changed.clone()))
-                    .then_some(changed);
-            }
-            None => {}
+        let mut follows_names = self.follows_names.lock();
+        if *follows_names {
+            self.names_changed.notify_one();
+        } else if has_names {
+            *follows_names = self.members.channel_shared.tasks.run(dns::follow(self.clone()));
         }
     }
 }
