@@ -8,7 +8,7 @@ use std::{
 
 use tokio::{net::TcpListener, sync::watch, task::JoinSet, time::Instant};
 use tokio_util::sync::{CancellationToken, DropGuard};
-use wardkeep_client::{Member, Replicated};
+use wardkeep_client::Member;
 use wardkeep_config::proxy::Protocol;
 use wardkeep_containers::Compose;
 use wardkeep_server::{
@@ -30,7 +30,6 @@ use super::{
 pub(super) struct Ports {
     pub(super) compose: Arc<Compose>,
     pub(super) router: Arc<Router>,
-    pub(super) channel: Replicated,
     pub(super) threads: Arc<Threads>,
     pub(super) records: Arc<Records>,
     pub(super) quick_stop: Option<QuickStop>,
@@ -55,7 +54,7 @@ impl Ports {
     /// Follows the labels until `stop` is cancelled, and then lets the calls in progress finish.
     pub(super) async fn serve(self, limits: Limits, stop: CancellationToken) {
         let mut descriptions = self.compose.descriptions();
-        let mut members = self.channel.members();
+        let mut members = self.router.channel.members();
         let mut open = BTreeMap::<u16, Open>::new();
         let mut servers = JoinSet::new();
         let mut claims = BTreeMap::<u16, Claims>::new();
@@ -128,12 +127,12 @@ impl Ports {
     fn port(&self, wards: &Wards) -> Port {
         let assignment = Assignment::Entrance { wards: wards.of_http.clone(), node: None };
         let front = (!wards.of_http.is_empty())
-            .then(|| Front::new(self.router.clone(), &self.channel, assignment, self.settings.clone()));
+            .then(|| Front::new(self.router.clone(), assignment, self.settings.clone()));
         let gate = LabelGate {
             compose: self.compose.clone(),
             wards: wards.of_grpc.clone(),
             since: Instant::now(),
-            members: self.channel.members(),
+            members: self.router.channel.members(),
         };
         Port {
             router: Some(self.router.clone()),

@@ -304,7 +304,6 @@ pub async fn run(
         let ports = labelled::Ports {
             compose,
             router: router.clone(),
-            channel: channel.clone(),
             threads: threads.clone(),
             records: records.clone(),
             quick_stop: quick_stop.clone(),
@@ -312,7 +311,7 @@ pub async fn run(
         };
         servers.spawn(ports.serve(limits, stop.clone()));
     }
-    let front = file.takes_http().then(|| Front::new(router.clone(), &channel, assignment, settings));
+    let front = file.takes_http().then(|| Front::new(router.clone(), assignment, settings));
     let port = Port {
         router: (!file.is_http()).then_some(router),
         front,

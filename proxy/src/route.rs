@@ -92,7 +92,7 @@ impl Kind for Refusal {
 
 pub(super) struct Router {
     place: Place,
-    channel: Replicated,
+    pub(super) channel: Replicated,
     health: BoxedService,
     /// Serves `Health/List`.
     health_list: BoxedService,

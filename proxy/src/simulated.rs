@@ -41,7 +41,7 @@ pub fn simulated_proxy(
         Parts::new(&file, (channel, given), None, standalone, own_node, CancellationToken::new())?;
     learner.connector = connect(learner.connector);
 
-    let front = Front::new(router.clone(), &learner.channel, assignment, Settings::read(&file)?);
+    let front = Front::new(router.clone(), assignment, Settings::read(&file)?);
     let port = Arc::new(Port {
         router: Some(router),
         front: Some(front),

@@ -92,7 +92,7 @@ impl WayOut {
         )?;
         let channel = learner.channel.clone();
         upgrade::before_handover(move |_| channel.leave_directory());
-        let front = Front::new(router.clone(), &learner.channel, Assignment::WayOut, Default::default());
+        let front = Front::new(router.clone(), Assignment::WayOut, Default::default());
         let (own, has_directory) = (self.own.clone(), self.directory.is_some());
         let directory_file = self.directory_file.clone();
         let learn = async move {

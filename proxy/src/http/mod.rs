@@ -28,7 +28,6 @@ use http::{Method, Request, Response, StatusCode, request::Parts, uri::PathAndQu
 use http_body::Body as _;
 use ipnet::IpNet;
 use tonic::{Status, body::Body};
-use wardkeep_client::Replicated;
 use wardkeep_config::proxy::ProxyFile;
 use wardkeep_node::outgoing::{CopyCalls, way_out::Owner};
 use wardkeep_proto::{
@@ -106,13 +105,8 @@ pub(super) struct Front {
 }
 
 impl Front {
-    pub(super) fn new(
-        router: Arc<Router>,
-        channel: &Replicated,
-        assignment: Assignment,
-        settings: Settings,
-    ) -> Arc<Self> {
-        Arc::new(Self { router, targets: Targets::new(channel.members(), assignment), settings })
+    pub(super) fn new(router: Arc<Router>, assignment: Assignment, settings: Settings) -> Arc<Self> {
+        Arc::new(Self { targets: Targets::new(router.channel.members(), assignment), router, settings })
     }
 
     /// `owner` is set at the way out of a program. `calls` are those of the caller, if that is a copy of a ward.

@@ -79,6 +79,7 @@ struct Target {
 }
 
 /// Where a request goes.
+#[derive(Default)]
 pub(super) struct Found {
     /// That of its call.
     pub(super) path: Uri,
@@ -241,13 +242,7 @@ fn misdirected(assignment: &Assignment) -> Refusal {
 
 fn of_own_node(ward: &str) -> Result<Found, Refusal> {
     let mut routes = Routes::new(&service(ward)).ok_or_else(|| misdirected(&Assignment::WayOut))?;
-    Ok(Found {
-        path: routes.path("").0,
-        is_excepted: false,
-        is_declared_safe: false,
-        is_sticky: false,
-        unnamed: None,
-    })
+    Ok(Found { path: routes.path("").0, ..Found::default() })
 }
 
 impl Table {
