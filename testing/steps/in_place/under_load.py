@@ -44,7 +44,8 @@ def measure(site, upgrades):
     files_before, memory_before = usage_at_rest(site)
     with Callers(site, site.kinds) as load:
         seconds = upgrade_often(site, upgrades)
-    files, memory = usage_at_rest(site)
+    # One successor can take some MiB more than the next. What is handed over too much would be in each.
+    files, memory = map(min, zip(*(usage_at_rest(site) for _ in range(3)), strict=True))
 
     print(
         f"{type(site).__name__}: {upgrades} upgrades of {statistics.median(seconds):.2f} s; "
