@@ -69,7 +69,7 @@ pub(crate) async fn run(session: &Session, args: &CallArgs) -> Result<Exit, Fail
     }
     let channel = builder.build().map_err(|e| Failure::from_status("the service", &e.into()))?;
     if let Some(file) = &args.each {
-        return call_each(session, channel, &path, types, (file, args)).await;
+        return call_each(session, channel, &path, types, (file, args), repeatable).await;
     }
     let message = types.request(&request(session, &args.json).await?).await?;
     send(session, channel, &path, message, types).await

@@ -16,7 +16,7 @@ use prost_reflect::DynamicMessage;
 use tokio::time::Instant;
 use tonic::{Response, Status, client::Grpc};
 use wardkeep_client::Replicated;
-use wardkeep_config::protobuf::{codec::RawCodec, dynamic, is_idempotent, json};
+use wardkeep_config::protobuf::{codec::RawCodec, dynamic, json};
 use wardkeep_console::{
     operator::{
         exit::{Exit, Failure},
@@ -40,6 +40,7 @@ pub(crate) async fn call_each(
     path: &str,
     mut types: Types<'_>,
     (file, args): (&Path, &CallArgs),
+    may_repeat: bool,
 ) -> Result<Exit, Failure> {
     let method = &types.method.clone();
     if method.is_server_streaming() {
@@ -162,7 +163,7 @@ pub(crate) async fn call_each(
             session.out.note("the rest of the input is not kept");
         }
     }
-    unanswered.end(session, args.idempotent || is_idempotent(method))?;
+    unanswered.end(session, may_repeat)?;
     stopped.unwrap_or(Ok(match (answered, failed) {
         (_, 0) => Exit::Ok,
         (0, _) => Exit::Failed,
