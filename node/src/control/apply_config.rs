@@ -50,7 +50,7 @@ impl ControlLoop {
 
     /// Like [`Self::reload`], for an owner that tries again. It alone hears of a refusal.
     pub(crate) fn reload_for(&mut self, answer: Answer) {
-        let is_free = self.applying.is_none() && self.config_reads.is_empty();
+        let is_free = self.applying.is_none() && self.config_reads.is_empty() && !upgrade::is_leaving();
         let Some(read) = self.setup.config.as_ref().filter(|_| is_free).map(|file| file.read.clone()) else {
             return drop(answer.send(Err(NodeError::Unfit(BUSY.to_owned()).into())));
         };
