@@ -181,11 +181,17 @@ impl Rounds {
         is_shadowing()
     }
 
+    /// Repeats the request while the candidate has mostly been slow. One hiccup of the old release must not end that.
     async fn try_page(&mut self, index: usize) {
+        let mut more_often_slow = 0;
         for _ in 0..SLOW_REPEATS {
             let page = &self.pages[index];
             let is_limited = page.origin == Origin::NodeAgain && self.tap.state.lock().is_rate_limited;
-            if page.is_done || is_limited || !self.pause().await || !self.compare(index).await {
+            if page.is_done || is_limited || !self.pause().await {
+                return;
+            }
+            more_often_slow += if self.compare(index).await { 1 } else { -1 };
+            if more_often_slow <= 0 {
                 return;
             }
         }
