@@ -55,6 +55,8 @@ class Fleet(contextlib.ExitStack):
         # The calls by the release that has answered, or as "failed" or "wrong", and the time that each took.
         self.calls = collections.Counter[str]()
         self.times: list[float] = []
+        # The failed calls by their status.
+        self.failures = collections.Counter[str]()
 
     def start(self, name: str, *args: str) -> None:
         with open(self.dir / f"{name}.log", "w") as log:
@@ -129,6 +131,7 @@ class Fleet(contextlib.ExitStack):
             self.times.append(time.monotonic() - begun)
             if call.code() != grpc.StatusCode.OK:
                 self.calls["failed"] += 1
+                self.failures[f"{call.code().name}: {call.details().split(' (error ')[0]}"] += 1
             elif call.result().width != width // 2:
                 self.calls["wrong"] += 1
             else:

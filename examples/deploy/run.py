@@ -29,5 +29,8 @@ with Fleet(program(sys.argv[1] if sys.argv[1:] else None)) as fleet:
         if ran.returncode != expected:
             sys.exit(f"that has ended with {ran.returncode}, not with {expected}")
     calls = fleet.calls.copy()
+    failures = fleet.failures.copy()
 print(f"\nOf {calls.total()} calls, {calls['failed']} failed and {calls['wrong']} got a wrong answer.")
+for status, count in failures.most_common(5):
+    print(f"  {count} {status}")
 sys.exit(1 if calls["failed"] or calls["wrong"] else 0)
