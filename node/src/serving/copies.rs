@@ -97,6 +97,8 @@ pub(super) struct State {
     pub(super) open_port: Option<String>,
     /// Its process has ended.
     pub(super) has_exited: bool,
+    /// When its first process ended by itself. On a busy machine, the search for its daemons then takes seconds.
+    pub(super) died_at: Option<Instant>,
     /// Set once it has been ready.
     pub(super) offer: Option<Arc<Offer>>,
     pub(super) health: Health,
@@ -182,8 +184,9 @@ impl State {
         self.results.fair_time().max(if has_write { affinity::MAX_SILENCE } else { Duration::ZERO })
     }
 
+    /// Whether it has lost a call just now, or just before its death.
     pub(super) fn has_just_failed(&self) -> bool {
-        self.health.has_just_failed(Instant::now())
+        self.health.has_just_failed(self.died_at.unwrap_or_else(Instant::now))
     }
 
     /// It has passed a check, and said what it serves.

@@ -219,6 +219,7 @@ impl Process {
         let ended = loop {
             tokio::select! {
                 status = running.child.wait() => {
+                    self.checks.endpoint.state().died_at = Some(Instant::now());
                     let daemon = running.stop_daemon(spec.grace).await;
                     running.finish(output).await;
                     break self.checks.run.failure().classify_exit_with(daemon, status, || tail.last_words(self.checks.source()));
