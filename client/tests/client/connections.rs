@@ -11,7 +11,7 @@ use std::{
         Arc, Mutex,
         atomic::{AtomicUsize, Ordering::SeqCst},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use futures_util::{StreamExt as _, stream};
@@ -134,6 +134,17 @@ async fn warm_up(channel: &Replicated, times: usize, at_a_time: usize) -> usize 
     made
 }
 
+/// Checks that neither side has given up a connection. A busy server has four. Three of those may be closed when they have
+/// been idle for 30 s, which depends on the scheduler.
+fn assert_no_connection_was_given_up(channel: &Replicated, servers: [&Puppet; 2], since: Instant) {
+    let stats = channel.stats();
+    assert_eq!((stats.connections_lost, stats.renewed, stats.transparent), (0, 0, 0), "{stats:?}");
+    let most = 4 + 3 * (since.elapsed().as_secs() / 30) as usize;
+    for server in servers {
+        assert!((4..=most).contains(&server.accepted.load(SeqCst)), "{stats:?}");
+    }
+}
+
 /// A reply of about 100 bytes.
 fn reply(name: &str) -> Fleet {
     let supervisor = Supervisor { machine: name.to_owned(), version: "v".repeat(88), ..Default::default() };
@@ -233,6 +244,7 @@ async fn losers_cost_nothing(in_flight: usize, in_band: bool) {
         .policy_for(GREETING, both)
         .hedging_limits(limits);
     let channel = channel.connect_timeout(PATIENT).build().unwrap();
+    let began = Instant::now();
     within(operator(&channel).list_errors(ListErrorsRequest::default())).await.unwrap();
 
     // After a quarter of the calls, tables and the allocator have reached their size.
@@ -256,9 +268,7 @@ async fn losers_cost_nothing(in_flight: usize, in_band: bool) {
         resident_mib(),
         metrics.num_alive_tasks()
     );
-    // Each server has had four connections, the most for a busy one, so neither side has closed one.
-    assert_eq!((slow.accepted.load(SeqCst), fast.accepted.load(SeqCst)), (4, 4));
-    assert_eq!((stats.connections, stats.renewed, stats.transparent), (8, 0, 0));
+    assert_no_connection_was_given_up(&channel, [&slow, &fast], began);
     assert_eq!((stats.calls as usize, stats.failed_calls, stats.cancelled as usize), (calls + 1, 0, calls));
     assert_eq!((slow.asked(), ring.over.load(SeqCst)), (calls + 1, calls));
     let ended = stats.losers.running + stats.losers.finished + stats.losers.reset;
@@ -300,10 +310,11 @@ async fn close_races_close_no_connection() {
     let channel =
         builder(vec![a.member("a"), b.member("b")]).policy(ReplicationPolicy::All(2)).hedging_limits(limits);
     let channel = channel.connect_timeout(PATIENT).build().unwrap();
+    let began = Instant::now();
     let early = warm_up(&channel, 0, 64).await;
     call_often(&channel, calls(), 64).await;
     let calls = early + calls();
-    assert_eq!((a.accepted.load(SeqCst), b.accepted.load(SeqCst)), (4, 4));
+    assert_no_connection_was_given_up(&channel, [&a, &b], began);
     assert_eq!(channel.stats().wins.values().sum::<u64>() as usize, calls);
     assert_eq!(channel.stats().cancelled as usize, calls);
 }

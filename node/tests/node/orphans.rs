@@ -46,6 +46,7 @@ fn node_with(script: &str, dir: &Path, more: &[(&str, &str)]) -> Process {
 
 #[tokio::test]
 async fn programs_and_their_children_end_when_their_node_is_killed() {
+    build_examples();
     within(async {
         let dir = tempfile::tempdir().unwrap();
         let mut node = node_with(PROCESS_TREE, dir.path(), &[]);
@@ -63,6 +64,7 @@ async fn programs_and_their_children_end_when_their_node_is_killed() {
 
 #[tokio::test]
 async fn a_node_that_ends_cleanly_leaves_neither_programs_nor_a_guard() {
+    build_examples();
     within(async {
         let dir = tempfile::tempdir().unwrap();
         let mut node = node_with(PROCESS_TREE, dir.path(), &[]);
@@ -89,6 +91,7 @@ fn log(dir: &Path) -> String {
 
 #[tokio::test]
 async fn a_daemon_that_a_program_has_started_gets_its_grace_and_never_runs_twice() {
+    build_examples();
     within(async {
         for end_of_node in [Signal::SIGTERM, Signal::SIGKILL] {
             let dir = tempfile::tempdir().unwrap();
@@ -115,6 +118,7 @@ async fn a_daemon_that_a_program_has_started_gets_its_grace_and_never_runs_twice
 
 #[tokio::test]
 async fn a_daemon_is_named_if_it_has_to_be_killed_or_its_program_does_not_wait_for_it() {
+    build_examples();
     within(async {
         let dir = tempfile::tempdir().unwrap();
         let starts_deaf_daemon = "cd $D; rm -f $N; (setsid sh -c 'trap \"\" TERM; touch $N; exec sleep 1000' &); \
@@ -134,6 +138,7 @@ async fn a_daemon_is_named_if_it_has_to_be_killed_or_its_program_does_not_wait_f
 
 #[tokio::test]
 async fn a_program_that_runs_once_may_leave_a_daemon() {
+    build_examples();
     within(async {
         let dir = tempfile::tempdir().unwrap();
         let ward = Ward::process("w", sh(STARTS_DAEMON).env("D", dir.path())).restart(Restart::Temporary);
@@ -151,6 +156,7 @@ async fn a_program_that_runs_once_may_leave_a_daemon() {
 
 #[tokio::test]
 async fn a_restart_in_place_leaves_no_zombie_and_has_a_guard_again() {
+    build_examples();
     within(async {
         let dir = tempfile::tempdir().unwrap();
         let mut supervisor = FakeSupervisor::start().await;
@@ -179,6 +185,7 @@ async fn a_restart_in_place_leaves_no_zombie_and_has_a_guard_again() {
 
 #[tokio::test]
 async fn a_guard_that_was_killed_is_replaced() {
+    build_examples();
     within(async {
         let dir = tempfile::tempdir().unwrap();
         let mut node = node_with(PROCESS_TREE, dir.path(), &[]);
@@ -227,6 +234,7 @@ async fn reaps_its_orphans(mut node: Process, id: u32, dir: &Path) {
 
 #[tokio::test]
 async fn a_subreaper_reaps_the_orphans_it_inherits_and_still_learns_how_its_programs_end() {
+    build_examples();
     within_time(LONGER, async {
         let dir = tempfile::tempdir().unwrap();
         let node = node_with(LEAVES_ORPHANS, dir.path(), &[("SUBREAPER", "1")]);
@@ -238,6 +246,7 @@ async fn a_subreaper_reaps_the_orphans_it_inherits_and_still_learns_how_its_prog
 
 #[tokio::test]
 async fn children_that_the_program_around_a_node_started_are_left_to_it() {
+    build_examples();
     within_time(LONGER, async {
         let dir = tempfile::tempdir().unwrap();
         let mut node = node_with(LEAVES_ORPHANS, dir.path(), &[("SUBREAPER", "1"), ("OWN", "1")]);

@@ -19,6 +19,7 @@ fn node(program: &Path, supervisor: &FakeSupervisor) -> Process {
 
 #[tokio::test]
 async fn a_node_restarts_in_place_and_refuses_no_connection_meanwhile() {
+    build_examples();
     within(async {
         let mut supervisor = FakeSupervisor::start().await;
         let mut process = node(&example("reexec_node"), &supervisor);
@@ -73,6 +74,7 @@ async fn a_node_restarts_in_place_and_refuses_no_connection_meanwhile() {
 
 #[tokio::test]
 async fn a_node_goes_on_and_refuses_to_restart_if_its_program_could_not_run_again() {
+    build_examples();
     within(async {
         let dir = tempfile::tempdir().unwrap();
         let (program, spare) = (dir.path().join("node"), dir.path().join("spare"));

@@ -36,6 +36,11 @@ pub(crate) fn target_directory() -> PathBuf {
     metadata[0]["target_directory"].as_str().unwrap().into()
 }
 
+/// Call this before a test's time runs: Cargo may have to compile, or to wait for another Cargo.
+pub fn build_examples() {
+    LazyLock::force(&ARTIFACTS);
+}
+
 /// An example program of the node.
 pub fn example(name: &str) -> PathBuf {
     let artifact =

@@ -31,7 +31,7 @@ mod process_table;
 mod python;
 mod wait;
 
-pub use cargo::{example, flags_for_library};
+pub use cargo::{build_examples, example, flags_for_library};
 pub use command::{CommandLine, Ran};
 pub use fleet::{Events, FleetView, node, ward};
 pub use isolation::{alone, assert_passed, only_test, only_this_test, own_process};
