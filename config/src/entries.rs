@@ -9,7 +9,7 @@ use wardkeep_proto::v1::{
     self,
     ConfigEffect::{self, Live, Refused, Restarts},
 };
-use wardkeep_server::config_diff::Entry;
+use wardkeep_server::config_diff::{Entry, PROXY};
 
 use crate::{
     file::{
@@ -17,6 +17,7 @@ use crate::{
         ServiceEntry, SupervisorFile, TenantEntry, WardEntry,
     },
     launch::{COMMAND_TIMEOUT, LaunchKind, SOCKET},
+    proxy::ProxyFile,
     queues::QueueEntry,
     schedules::ScheduleEntry,
     setting::{Change, Setting, Table},
@@ -231,6 +232,19 @@ impl SupervisorFile {
     }
 }
 
+impl ProxyFile {
+    /// Returns the keys under `[proxy]` with their values. Flags override those in `given`.
+    pub(crate) fn entry(&self, given: Given<'_>) -> Result<Entry, String> {
+        let keys = values(self)?;
+        let mut entry = Entry::new("", PROXY).overriding(given.iter().map(|key| format!("proxy.{key}")));
+        for Setting { key, default, .. } in Self::settings() {
+            let value = keys.get(key).filter(|it| !it.is_null()).unwrap_or(&default);
+            entry = with_value(entry, &format!("proxy.{key}"), Live, value);
+        }
+        Ok(entry)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use wardkeep_server::config_diff::{diff, sentence};
@@ -273,6 +287,20 @@ mod tests {
         let defaults =
             "strategy = \"one_for_one\"\nintensity = 5\nperiod = \"30s\"\nauto_shutdown = \"never\"\n";
         assert_eq!(changes(group, &format!("{group}{defaults}")), [""; 0]);
+    }
+
+    #[test]
+    fn the_keys_of_a_proxy_are_compared_by_their_values() {
+        let changes = |before: &str, after: &str| {
+            let entry = |text| [toml::from_str::<ProxyFile>(text).unwrap().entry(&[]).unwrap()];
+            Vec::from_iter(diff(&entry(before), &entry(after)).iter().map(sentence))
+        };
+        let defaults = "policy = 'hedged'\nsticky = false\nmax_wait = '30000ms'\nsafe = []";
+        assert_eq!(changes("", defaults), [""; 0]);
+        assert_eq!(changes("safe = 'a, b'", "safe = ['a', 'b']"), [""; 0]);
+        assert_eq!(changes("", "policy = 'all'"), ["proxy.policy hedged -> all"]);
+        assert_eq!(changes("", "trusted_proxies = []"), ["proxy.trusted_proxies none -> []"]);
+        assert_eq!(changes("", "[[method]]\nname = 'a.B/C'").len(), 1);
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::ValueEnum;
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use wardkeep_client::{HedgeDelay, Replicated, ReplicatedBuilder, ReplicationPolicy};
 use wardkeep_proto::{patterns, protocol::http::check_paths};
 
@@ -21,14 +21,14 @@ pub const COOKIE: &str = "cookie:";
 
 settings! {
     /// The settings of a proxy. docs/reference/keys.md lists them.
-    #[derive(Debug, Default, Deserialize, JsonSchema)]
+    #[derive(Debug, Default, Deserialize, JsonSchema, Serialize)]
     #[serde(deny_unknown_fields, default)]
     pub struct ProxyFile {
         /// How long a request may wait for one of `workers`. Default: `"30s"`.
         #[serde(with = "DurationText")]
-        pub max_wait: Option<Duration>;
+        pub max_wait: Option<Duration> = "30s";
         /// Whether the health of members is checked. Default: `true`.
-        pub health_checks: Option<bool>;
+        pub health_checks: Option<bool> = true;
         /// The time until the next attempt. Default: it adapts; with more than 2 `attempts`, the 95th percentile;
         /// for tied, `"2ms"`.
         #[serde(with = "DurationText")]
@@ -103,7 +103,7 @@ settings! {
         pub services: Vec<String>;
         /// How to send calls that may be repeated. Default: `"hedged"`.
         #[arg(long, value_enum, help = "How to send calls that may be repeated [default: hedged]")]
-        pub policy: Option<PolicyArg>;
+        pub policy: Option<PolicyArg> = "hedged";
         /// Most attempts of one call. Default: `2`; for hedged, 4 while many attempts are slow; for quorum, 3.
         #[arg(short = 'n', long, value_name = "N",
             help = "Most attempts of one call [default: 2; for hedged 4 while many are slow; for quorum 3]")]
@@ -214,7 +214,7 @@ settings! {
         /// The format of those lines. Default: `"json"`.
         #[arg(long, value_enum, hide_possible_values = true, value_name = "json|combined", help_heading = "Access log",
             help = "Format of those lines [default: json]")]
-        pub access_log_format: Option<AccessLogFormat>;
+        pub access_log_format: Option<AccessLogFormat> = "json";
         /// Keep the queries of requests, in the access log and for `wardkeep requests`. They often have secrets.
         #[arg(long, help_heading = "Access log",
             help = "Keep the queries of requests, also for `wardkeep requests`. They often have secrets")]
@@ -235,7 +235,7 @@ fn pattern(text: &str) -> Result<String, String> {
 }
 
 /// Formats of the access log.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema, ValueEnum)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema, Serialize, ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum AccessLogFormat {
     /// One JSON object per line, with the names of OpenTelemetry.
@@ -246,7 +246,7 @@ pub enum AccessLogFormat {
 }
 
 /// A `[[method]]`.
-#[derive(Debug, Deserialize, JsonSchema)]
+#[derive(Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 struct MethodEntry {
     /// The method, as `package.Service/Method`.
@@ -406,7 +406,7 @@ impl ProxyFile {
 }
 
 /// Replication policies of `call` and `proxy`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema, Serialize, ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum PolicyArg {
     /// One node at a time, without hedges. A call that is lost or refused can go to another one.

@@ -14,7 +14,7 @@ use wardkeep_proto::{
     protocol::http,
     v1::{self, ConfigEffect},
 };
-use wardkeep_server::config_diff::{Entry, PROXY};
+use wardkeep_server::config_diff::Entry;
 
 use crate::{
     NodeFile, SupervisorFile,
@@ -123,8 +123,8 @@ impl Source {
         let mut table = parse(text)?;
         table.get_mut().remove("proxy");
         let supervisor: SupervisorFile = take(text, &mut table, "supervisor").map_err(at_line)?;
-        let proxy_keys: toml::Table = take(proxy_text, &mut parse(proxy_text)?, "proxy").map_err(at_line)?;
         let mut proxy: ProxyFile = take(proxy_text, &mut parse(proxy_text)?, "proxy").map_err(at_line)?;
+        let of_proxy = proxy.entry(&self.given_for_proxy)?;
         if proxy.directory.is_some() {
             return Err(format!(
                 "{}: [proxy] uses the supervisor of `up`; remove `directory`",
@@ -168,12 +168,7 @@ impl Source {
         let of_supervisor = supervisor.configuration(&given);
         let mut of_supervisor =
             of_supervisor.map_err(|wrong| located(path, text, Some("supervisor"), &wrong))?;
-        let entry = Entry::new("", PROXY);
-        let with_key = |entry: Entry, (key, value): (&String, &toml::Value)| {
-            entry.key(format!("proxy.{key}"), ConfigEffect::Live, value.to_string())
-        };
-        let overridden = self.given_for_proxy.iter().map(|key| format!("proxy.{key}"));
-        of_supervisor.entries.push(proxy_keys.iter().fold(entry, with_key).overriding(overridden));
+        of_supervisor.entries.push(of_proxy);
         let may_have_others = *machine != Machine::Alone || supervisor.store_secret_file.is_some();
         add_rules_of_fleet(&mut of_supervisor, may_have_others, &node, &proxy);
         warn_of_values(path, text);
