@@ -34,7 +34,7 @@ services:
     image: postgres:15-bookworm
     environment: {POSTGRES_USER: shop, POSTGRES_PASSWORD: secret-of-shop, POSTGRES_DB: shop}
     stop_signal: SIGINT
-    healthcheck: {test: [CMD, pg_isready, -h, 127.0.0.1, -U, shop], interval: 2s}
+    healthcheck: {test: [CMD, pg_isready, -h, 127.0.0.1, -U, shop], interval: 2s, start_period: 2m}
     volumes: ["db:/var/lib/postgresql/data"]
   redis:
     image: shop-redis
