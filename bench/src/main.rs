@@ -46,8 +46,14 @@ struct Args {
     #[arg(long, default_value_t = 10_000_000)]
     cancels: u64,
     /// How many calls to time in the groups `proxies` and `http`, for each trouble and proxy
-    #[arg(long, default_value_t = 30_000)]
+    #[arg(long, default_value_t = 7_000)]
     calls: u32,
+    /// How many runs of those calls to make, each with its own seed
+    #[arg(long, default_value_t = 5)]
+    seeds: u64,
+    /// In those groups, measure this build of the command, such as a release, and save nothing
+    #[arg(long, value_name = "FILE")]
+    wardkeep: Option<std::path::PathBuf>,
     /// In those groups and `overload`, measure only the rows and ways with this word in their names, or `hop`, and save nothing
     #[arg(long, value_name = "WORD")]
     only: Vec<String>,
@@ -75,7 +81,7 @@ enum Group {
     Errors,
     /// How soon a ward runs again after a crash, and how soon a frozen node is detected
     Heal,
-    /// The proxy for HTTP beside nginx, HAProxy, Caddy and Traefik
+    /// The proxy for HTTP beside Envoy, nginx, HAProxy, Caddy and Traefik
     Http,
     /// Adding and doing jobs, beside other job queues
     Jobs,
@@ -126,11 +132,13 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Most programs have a log, and what it enables takes time.
     errors::log_into_nothing();
     let groups = if args.groups.is_empty() { Group::value_variants() } else { &args.groups };
-    let Args { calls, rounds, .. } = args;
+    let Args { calls, seeds, rounds, .. } = args;
     let rig = proxies::Rig {
         job: child::command,
         tower: tail::balanced_by_tower,
         calls,
+        seeds,
+        wardkeep: args.wardkeep.as_deref().map(std::path::absolute).transpose()?,
         rounds,
         only: args.only.clone(),
     };
@@ -167,7 +175,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
                     proxies::measure
                 };
                 let measured = measure(&rig)?;
-                if !args.only.is_empty() {
+                if !args.only.is_empty() || args.wardkeep.is_some() {
+                    print!("{}", page::of_group(&report::Report { machine, ..measured }));
                     continue;
                 }
                 measured

@@ -38,8 +38,12 @@ def obey(words, context):
     match words:
         case ["break"]:
             broken.set()
-        case ["sleep", seconds, *_]:
+        case ["sleep", seconds, *call]:
+            began = time.time()
             time.sleep(float(seconds) + float(os.environ.get("SLOWER", 0)))
+            if "WORK_LOG" in os.environ:
+                with open(os.environ["WORK_LOG"], "a") as log:
+                    log.write(f"{call[0]} {began} {time.time()}\n")
         case ["note", file, line, seconds]:
             with open(file, "a") as notes:
                 notes.write(f"{line} {os.getpid()}\n")

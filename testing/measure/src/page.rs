@@ -50,9 +50,7 @@ fn render(reports: &[Report]) -> io::Result<Vec<(String, String)>> {
     let readme = readme::with_figures(&fs::read_to_string(report::path(README))?, reports)?;
     let mut pages = vec![(PAGE.to_owned(), overview), (README.to_owned(), readme)];
     for report in reports {
-        let mut page = String::new();
-        let _ = group(&mut page, report);
-        pages.push((format!("docs/benchmarks/{}.md", report.group), page));
+        pages.push((format!("docs/benchmarks/{}.md", report.group), of_group(report)));
     }
     Ok(pages)
 }
@@ -66,6 +64,14 @@ fn subjects(page: &mut String, reports: &[Report]) -> std::fmt::Result {
         writeln!(page, "| [{title}](benchmarks/{group}.md) | {met} | {} |", machine.date)?;
     }
     Ok(())
+}
+
+/// The page of one group.
+pub fn of_group(report: &Report) -> String {
+    let mut page = String::new();
+    // Writing to a string cannot fail.
+    let _ = group(&mut page, report);
+    page
 }
 
 fn group(page: &mut String, report: &Report) -> std::fmt::Result {

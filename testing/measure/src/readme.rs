@@ -23,7 +23,7 @@ enum Ways {
     InRows,
 }
 
-/// A line of the README. All ways of its table that are not wardkeep's are peers, unless they are left out by name.
+/// A line of the README. All ways of its table that are not wardkeep's and do not race are peers, unless they are left out by name.
 struct Line {
     what: &'static str,
     table: &'static str,
@@ -158,7 +158,7 @@ impl Line {
     }
 
     fn is_peer(&self, way: &str) -> bool {
-        !way.starts_with("wardkeep") && !self.leaves_out(way)
+        !way.starts_with("wardkeep") && !way.ends_with("racing") && !self.leaves_out(way)
     }
 
     fn better_first(&self, one: f64, other: f64) -> Ordering {

@@ -120,7 +120,19 @@ impl fmt::Display for Spread {
     }
 }
 
+impl Row {
+    /// A row that is not compared with a baseline.
+    pub fn plain(name: &str, cells: impl IntoIterator<Item = Option<Spread>>) -> Self {
+        Self { name: name.to_owned(), cells: cells.into_iter().collect(), ratio: None, also: Vec::new() }
+    }
+}
+
 impl Table {
+    /// A table without a baseline.
+    pub fn plain(name: String, about: String, columns: Vec<String>, rows: impl Iterator<Item = Row>) -> Self {
+        Self { name, about, columns, baseline: String::new(), also: Vec::new(), rows: rows.collect() }
+    }
+
     /// A cell. NaN if there is none.
     pub fn cell(&self, row: &str, column: usize) -> Spread {
         let cell = self.row(row).and_then(|row| *row.cells.get(column)?);

@@ -40,7 +40,7 @@ const MIB: f64 = 25.0;
 
 pub(super) fn measure(rig: &Rig, report: &mut Report) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let table = runtime.block_on(table(rig, &WAYS))?;
+    let table = runtime.block_on(table(rig, &WAYS, Conduct::default()))?;
     for (way, who) in [(Way::Proxy, "the proxy"), (Way::Node, Way::Node.name())] {
         for (column, Load { name, times, peers, .. }) in LOADS.iter().enumerate() {
             let each = peers.iter().map(|peer| (table.median(peer.name(), column), peer.name()));
@@ -60,18 +60,15 @@ pub(super) fn measure(rig: &Rig, report: &mut Report) -> Result<()> {
     Ok(())
 }
 
-/// The ways have one protocol.
-pub(super) async fn table(rig: &Rig, all: &[Way]) -> Result<Table> {
+pub(super) async fn table(rig: &Rig, all: &[Way], conduct: Conduct) -> Result<Table> {
     let dir = tempfile::tempdir()?;
-    let conduct = Conduct { is_http: all[0].is_http(), ..Conduct::default() };
     let servers = (0..3).map(|_| conduct.start(rig)).collect::<Result<Vec<_>>>()?;
     let members = addresses(&servers);
-    for member in &members {
-        all[0].direct(member).await?;
-    }
     let conducts = vec![conduct; servers.len()];
-    let setup =
-        Setup { members: &members, conducts: &conducts, clients: 1, has_health: true, dir: dir.path() };
+    let setup = Setup::new(&members, &conducts, dir.path());
+    for member in &members {
+        setup.direct(member).await?;
+    }
     let mut ways = Vec::new();
     for way in rig.chosen(all, |way| way.name()).into_iter().filter(|way| way.version().is_some()) {
         ways.push((way, way.open(rig, &setup).await?, vec![Vec::new(); LOADS.len() + 1]));

@@ -17,10 +17,13 @@ pub mod tiers;
 mod trouble;
 mod up;
 mod way;
+mod work_log;
 
 use std::{
     error::Error,
     net::TcpListener,
+    os::unix::process::CommandExt as _,
+    path::PathBuf,
     process::{Child, Command, Stdio},
 };
 
@@ -39,6 +42,10 @@ pub struct Rig {
     pub tower: fn(&[String]) -> Caller,
     /// Calls that count, for each trouble and way.
     pub calls: u32,
+    /// Runs of each trouble and way, each with its own seed.
+    pub seeds: u64,
+    /// Another build of the command, such as that of a release. It takes the place of ours in `up`, proxies and nodes.
+    pub wardkeep: Option<PathBuf>,
     /// Rounds of the hop.
     pub rounds: usize,
     /// If not empty: only the tables, troubles and ways whose names contain one of these words, and the hop if it is named.
@@ -46,6 +53,14 @@ pub struct Rig {
 }
 
 impl Rig {
+    /// The command `wardkeep`. Single spaces separate its arguments.
+    fn wardkeep(&self, arguments: &str) -> Command {
+        let Some(file) = &self.wardkeep else { return (self.job)(&format!("wardkeep wardkeep {arguments}")) };
+        let mut command = Command::new(file);
+        command.args(arguments.split(' '));
+        command
+    }
+
     /// Those of `all` that `only` names, or all if it names none of them.
     pub fn chosen<T: Copy>(&self, all: &[T], name: impl Fn(&T) -> &str) -> Vec<T> {
         let is_named = |it: &T| self.only.iter().any(|word| name(it).contains(word));
@@ -60,12 +75,13 @@ impl Rig {
 /// Fails if a process does not start.
 pub fn measure(rig: &Rig) -> Result<Report> {
     let (group, title) = ("proxies".into(), "Beside other proxies".into());
-    let command = format!("cargo measure proxies --calls {} --rounds {}", rig.calls, rig.rounds);
+    let command =
+        format!("cargo measure proxies --calls {} --seeds {} --rounds {}", rig.calls, rig.seeds, rig.rounds);
     let mut report = Report { group, title, command, rounds: rig.rounds, ..Default::default() };
     report.notes.push(way::versions(&[way::Way::Envoy, way::Way::HaProxy, way::Way::Nginx], "settings.rs"));
     let names_hop = rig.only.iter().any(|word| word == "hop");
     if !names_hop {
-        tail::measure(rig, &mut report)?;
+        tail::measure(rig, &tail::GRPC, &mut report)?;
     }
     if names_hop || rig.only.is_empty() {
         hop::measure(rig, &mut report)?;
@@ -85,7 +101,10 @@ pub fn job(args: &[String]) -> Result<()> {
         [kind, address, servers] if kind == "day" => {
             runtime.block_on(ordinary::fronts::serve(address, serde_json::from_str(servers)?))
         }
-        [kind, address] if kind == "copy" => runtime.block_on(server::run(address, up::take_conduct()?)),
+        [kind, address] if kind == "copy" => match up::take_conduct()? {
+            conduct if conduct.python_seconds.is_some() => Err(conduct.python(address).exec().into()),
+            conduct => runtime.block_on(server::run(address, conduct)),
+        },
         [address, conduct] => runtime.block_on(server::run(address, serde_json::from_str(conduct)?)),
         _ => Err(format!("unknown job: {args:?}").into()),
     }

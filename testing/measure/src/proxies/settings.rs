@@ -7,23 +7,19 @@ use wardkeep_client::{HedgeDelay, ReplicationPolicy};
 
 use super::{
     METHOD, Process, Result, Rig,
-    plain_http::{settings, wire},
+    plain_http::settings,
     server::{node, node_command},
     up,
-    way::{ATTEMPTS, Caller, SLOW_METHOD, Setup, Way, answering, client, direct},
+    way::{ATTEMPTS, Caller, SLOW_METHOD, Setup, Way, client},
 };
 
 impl Way {
-    /// A plain client of one address in the protocol of this way, once that answers.
-    pub(super) async fn direct(self, address: &str) -> Result<Caller> {
-        if self.is_http() { answering(wire::caller(address), address).await } else { direct(address).await }
-    }
-
     /// Starts this way for each of the clients. The processes must live as long as the callers.
     pub(super) async fn open(self, rig: &Rig, setup: &Setup<'_>) -> Result<(Vec<Caller>, Vec<Process>)> {
         let (mut callers, mut proxies) = (Vec::new(), Vec::new());
-        for _ in 0..setup.clients {
+        for client_number in 0..setup.clients {
             match self {
+                _ if self.is_up() && client_number > 0 => {}
                 Self::All => callers.push(client(setup.members, Some(ReplicationPolicy::All(2)))?),
                 Self::Hedged => {
                     let policy =
@@ -35,8 +31,8 @@ impl Way {
                 _ => proxies.push(Process::start(|address| self.command(rig, setup, address))?),
             }
         }
-        for proxy in &proxies {
-            callers.push(self.direct(&proxy.address).await?);
+        for proxy in proxies.iter().cycle().take(setup.clients) {
+            callers.push(setup.direct(&proxy.address).await?);
         }
         Ok((callers, proxies))
     }
@@ -45,9 +41,14 @@ impl Way {
         let file = setup.dir.join(port(address)?.to_string());
         let path = file.to_str().ok_or("the temporary folder has no plain name")?;
         if self.is_up() {
-            return up::command(rig, setup, address);
+            return up::command(self, rig, setup, address);
         }
-        if self.is_http() {
+        if matches!(self, Self::EnvoyHedged | Self::EnvoyRacing | Self::Envoy) {
+            let mut command = Command::new("envoy");
+            command.args(["--disable-hot-restart", "--config-yaml", &envoy(self, setup, address)?]);
+            return Ok(command);
+        }
+        if setup.is_http() {
             return settings::command(self, rig, setup, address, path);
         }
         let program = |name, args: &[&str]| {
@@ -56,17 +57,13 @@ impl Way {
             command
         };
         let (config, command) = match self {
-            Self::EnvoyHedged | Self::Envoy => {
-                let config = envoy(setup, address, self == Self::EnvoyHedged)?;
-                (String::new(), program("envoy", &["--disable-hot-restart", "--config-yaml", &config]))
-            }
             Self::HaProxy => (haproxy(setup, address), program("haproxy", &["-db", "-f", path])),
             Self::Nginx => (nginx(setup, address, path), program("nginx", &["-c", path])),
             Self::Relay => {
                 (String::new(), (rig.job)(&format!("proxies relay {address} {}", setup.members.join(" "))))
             }
             Self::Node => (node(setup.dir)?, node_command(rig, path, address)),
-            _ => (ours(setup, address), (rig.job)(&format!("wardkeep wardkeep proxy --config {path}"))),
+            _ => (ours(setup, address) + self.policy(), rig.wardkeep(&format!("proxy --config {path}"))),
         };
         fs::write(&file, config)?;
         Ok(command)
@@ -83,21 +80,25 @@ fn ours(setup: &Setup<'_>, address: &str) -> String {
     format!("listen = '{address}'\nmembers = {:?}\nsafe = {methods:?}\n", setup.members)
 }
 
-fn envoy(setup: &Setup<'_>, address: &str, hedges: bool) -> Result<String> {
+fn envoy(way: Way, setup: &Setup<'_>, address: &str) -> Result<String> {
     let socket = |address: &str| -> Result<_> {
         Ok(json!({"socket_address": {"address": "127.0.0.1", "port_value": port(address)?}}))
     };
     let typed = |name: &str| format!("type.googleapis.com/envoy.extensions.{name}");
     let mut action = json!({"cluster": "work", "timeout": "1s", "retry_policy": {
-        "retry_on": "unavailable,internal,reset,connect-failure", "num_retries": ATTEMPTS - 1, "host_selection_retry_max_attempts": 5,
+        "retry_on": "5xx,unavailable,internal,reset,connect-failure", "num_retries": ATTEMPTS - 1, "host_selection_retry_max_attempts": 5,
         "retry_back_off": {"base_interval": "0.001s"},
         "retry_host_predicate": [{"name": "previous", "typed_config": {
             "@type": typed("retry.host.previous_hosts.v3.PreviousHostsPredicate")}}]}});
     // The slow method is not hedged.
     let mut routes = vec![json!({"match": {"path": SLOW_METHOD}, "route": action})];
-    if hedges {
-        action["retry_policy"]["per_try_timeout"] = json!("0.012s");
+    if way != Way::Envoy {
+        let delay = if way == Way::EnvoyRacing { 0.001 } else { setup.usual_times(3.0).as_secs_f64() };
+        action["retry_policy"]["per_try_timeout"] = json!(format!("{delay:.3}s"));
         action["hedge_policy"] = json!({"hedge_on_per_try_timeout": true});
+    }
+    if way == Way::EnvoyRacing {
+        action["retry_policy"]["num_retries"] = json!(2);
     }
     routes.push(json!({"match": {"prefix": "/"}, "route": action}));
     let manager = json!({"@type": typed("filters.network.http_connection_manager.v3.HttpConnectionManager"),
@@ -106,15 +107,24 @@ fn envoy(setup: &Setup<'_>, address: &str, hedges: bool) -> Result<String> {
         "http_filters": [{"name": "router", "typed_config": {"@type": typed("filters.http.router.v3.Router")}}]});
     let members = setup.members.iter().map(|it| Ok(json!({"endpoint": {"address": socket(it)?}})));
     // The retry budget has the share of ours. Hedges get our burst, too. Without them, Envoy's own 3 does better in an outage.
-    let burst = if hedges { 10 } else { 3 };
+    let burst = match way {
+        Way::EnvoyRacing => 1_000,
+        Way::EnvoyHedged => 10,
+        _ => 3,
+    };
+    let (protocol, check, question) = if setup.is_http() {
+        ("http_protocol_options", "http_health_check", json!({"path": "/?health"}))
+    } else {
+        ("http2_protocol_options", "grpc_health_check", json!({}))
+    };
     let mut cluster = json!({"name": "work", "lb_policy": "LEAST_REQUEST", "outlier_detection": {},
         "circuit_breakers": {"thresholds": [{"retry_budget": {"budget_percent": {"value": 20}, "min_retry_concurrency": burst}}]},
         "typed_extension_protocol_options": {"envoy.extensions.upstreams.http.v3.HttpProtocolOptions": {
-            "@type": typed("upstreams.http.v3.HttpProtocolOptions"), "explicit_http_config": {"http2_protocol_options": {}}}},
+            "@type": typed("upstreams.http.v3.HttpProtocolOptions"), "explicit_http_config": {protocol: {}}}},
         "load_assignment": {"cluster_name": "work", "endpoints": [{"lb_endpoints": members.collect::<Result<Vec<_>>>()?}]}});
     if setup.has_health {
         let interval = format!("{}s", setup.clients as f64 * 0.5);
-        cluster["health_checks"] = json!([{"grpc_health_check": {}, "timeout": "0.5s", "interval": interval,
+        cluster["health_checks"] = json!([{check: question, "timeout": "0.5s", "interval": interval,
             "no_traffic_interval": interval, "unhealthy_threshold": 2, "healthy_threshold": 1}]);
     }
     let listener = json!({"address": socket(address)?, "filter_chains": [{"filters": [{"name": "http", "typed_config": manager}]}]});

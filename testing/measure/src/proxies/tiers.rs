@@ -72,8 +72,7 @@ impl Stack {
                 database.clone_from(&below[0]);
             }
             if let Some(proxy) = proxy {
-                let setup =
-                    Setup { conducts: &[], members: &below, clients: 1, has_health: true, dir: dir.path() };
+                let setup = Setup::new(&below, &[], dir.path());
                 let (_, proxies) = proxy.open(rig, &setup).await?;
                 below = super::addresses(&proxies);
                 processes.extend(proxies);

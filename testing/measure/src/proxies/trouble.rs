@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use wardkeep_client::testing::Dice;
 
 use super::server::Conduct;
 
@@ -23,12 +24,16 @@ pub(super) enum Trouble {
     Overload,
     TwoMethods,
     Python,
+    LongCalls,
+    FewThreads,
+    SlowEverywhere,
+    SlowEverywhereWithFewThreads,
 }
 
 use Trouble::*;
 
 /// The troubles and their names.
-pub(super) const ALL: [(Trouble, &str); 15] = [
+pub(super) const ALL: [(Trouble, &str); 19] = [
     (Calm, "calm"),
     (FewHiccups, "2 % of calls take 100 ms more"),
     (ManyHiccups, "10 % of calls take 100 ms more"),
@@ -44,6 +49,10 @@ pub(super) const ALL: [(Trouble, &str); 15] = [
     (Overload, "125 % load"),
     (TwoMethods, "a method of 1 ms beside one of 200 ms"),
     (Python, "Python, one is 10 times slower"),
+    (LongCalls, "calls of 50 ms, 1 % take 500 ms more"),
+    (FewThreads, "two threads each, 2 % of calls take 180 ms more"),
+    (SlowEverywhere, "5 % of requests take 10 times longer everywhere"),
+    (SlowEverywhereWithFewThreads, "the same with four threads each"),
 ];
 
 pub(super) const ABOUT: &str = "Three servers wait for 4 ms (lognormal, σ = 0.3, plus about 1 ms of timers), and get 500 calls a \
@@ -51,24 +60,30 @@ pub(super) const ABOUT: &str = "Three servers wait for 4 ms (lognormal, σ = 0.3
     slots, take 8 ms a call, and get 600 calls a second. *24 clients*, each with its own proxy, share 12 servers \
     with 2 slots and 40 ms a call. At *125 %*, three servers have 2 slots and 12 ms a call. Of *two methods*, every \
     fourth call is of the slow one, and only the fast one counts. \
-    *Python* (grpcio) gets 300 calls a second.";
+    *Python* (grpcio) gets 300 calls a second. Servers with *threads* finish cancelled calls. They take 18 ms a call, and are a third \
+    busy; for *calls of 50 ms*, they have eight threads.";
 
 impl Trouble {
-    /// The servers. `warm_up` comes before the run, which takes `lasts`.
-    pub(super) fn servers(self, warm_up: Duration, lasts: Duration) -> Vec<Conduct> {
-        let server = |seed| {
-            let usual = Conduct { seed, ..Conduct::default() };
+    /// The servers, which differ from the `usual` one. `warm_up` comes before the run, which takes `lasts`.
+    pub(super) fn servers(self, usual: &Conduct, warm_up: Duration, lasts: Duration) -> Vec<Conduct> {
+        let server = |number| {
+            let python_seconds = (self == Python).then(|| self.seconds());
+            let usual = Conduct { number, python_seconds, ..usual.clone() };
+            let threads = |places| Conduct { places, ignores_cancels: true, ..usual.clone() };
             match self {
                 FewHiccups => Conduct { hiccups: 0.02, ..usual },
                 ManyHiccups => Conduct { hiccups: 0.1, ..usual },
-                OneIsSlow | Python if seed == 0 => Conduct { slowness: 10.0, ..usual },
-                OneFails if seed == 0 => Conduct { failures: 0.3, ..usual },
-                Unlike => Conduct { places: 1 << seed, ..usual },
-                OneOfEleven if seed == 0 => {
+                OneIsSlow | Python if number == 0 => Conduct { slowness: 10.0, ..usual },
+                OneFails if number == 0 => Conduct { failures: 0.3, ..usual },
+                Unlike => Conduct { places: 1 << number, ..usual },
+                OneOfEleven if number == 0 => {
                     let call = |at: Duration| (at.as_secs_f64() * self.rate()) as u64;
                     Conduct { stalls: call(warm_up + lasts / 4)..call(warm_up + lasts * 3 / 4), ..usual }
                 }
                 Crowd | BusyCrowd | Overload => Conduct { places: 2, ..usual },
+                LongCalls => Conduct { hiccups: 0.01, hiccup: Duration::from_millis(500), ..threads(8) },
+                FewThreads => Conduct { hiccups: 0.02, hiccup: Duration::from_millis(180), ..threads(2) },
+                SlowEverywhereWithFewThreads => threads(4),
                 _ => usual,
             }
         };
@@ -98,6 +113,8 @@ impl Trouble {
             BusyCrowd => capacity(24.0) * 0.85,
             Overload => capacity(6.0) * 1.25,
             Python => 300.0,
+            LongCalls | SlowEverywhereWithFewThreads => 140.0,
+            FewThreads => 85.0,
             _ => 500.0,
         }
     }
@@ -109,8 +126,21 @@ impl Trouble {
             Crowd | BusyCrowd => 0.04,
             Overload => 0.012,
             TwoMethods => 0.001,
+            LongCalls => 0.05,
+            FewThreads | SlowEverywhereWithFewThreads => 0.018,
             _ => 0.004,
         }
+    }
+
+    /// The median time of the next call that counts, at whichever server.
+    pub(super) fn draw_seconds(self, dice: &mut Dice) -> f64 {
+        let is_long = matches!(self, SlowEverywhere | SlowEverywhereWithFewThreads) && dice.chance(0.05);
+        if is_long { self.seconds() * 10.0 } else { self.seconds() }
+    }
+
+    /// Whether a late call would be quicker at another server.
+    pub(super) fn can_hedges_help(self) -> bool {
+        !matches!(self, Calm | TwoMethods | SlowEverywhere | SlowEverywhereWithFewThreads)
     }
 
     /// The signals of a run that takes `lasts`: when, and for which server.

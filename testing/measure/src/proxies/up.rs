@@ -7,29 +7,30 @@ use tokio::time::{sleep, timeout};
 use super::{
     Result, Rig, free_address,
     server::{self, Conduct},
-    way::Setup,
+    way::{Setup, Way},
 };
 
 const CONDUCTS: &str = "conducts.json";
 
-pub(super) fn command(rig: &Rig, setup: &Setup<'_>, address: &str) -> Result<Command> {
+pub(super) fn command(way: Way, rig: &Rig, setup: &Setup<'_>, address: &str) -> Result<Command> {
     let dir = setup.dir;
-    let keys = if setup.conducts.iter().all(|it| it.is_http) {
+    let keys = if setup.is_http() {
         "serve = { protocol = 'http' }".to_owned()
     } else {
         format!("safe = ['test.Work/*']\nserve = {{ descriptors = {:?} }}", server::descriptors(dir)?)
     };
     let file = format!(
         "[[ward]]\nname = 'work'\ncommand = [{:?}]\nenv = {{ WARDKEEP_BENCH_JOB = 'proxies copy 127.0.0.1:{{port}}' }}\n\
-        copies = {}\n{keys}\n[proxy]\nlisten = '{address}'\n[supervisor]\nlisten = '{}'\nhttp_listen = 'off'",
+        copies = {}\n{keys}\n[proxy]\nlisten = '{address}'\n{}[supervisor]\nlisten = '{}'\nhttp_listen = 'off'",
         std::env::current_exe()?,
         setup.conducts.len(),
+        way.policy(),
         free_address()?
     );
     fs::write(dir.join("wardkeep.toml"), file)?;
     fs::write(dir.join(CONDUCTS), serde_json::to_string(setup.conducts)?)?;
 
-    let mut command = (rig.job)("wardkeep wardkeep up");
+    let mut command = rig.wardkeep("up");
     command.current_dir(dir);
     Ok(command)
 }

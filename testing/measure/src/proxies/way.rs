@@ -16,7 +16,7 @@ use tonic::{
 use tonic_prost::ProstCodec;
 use wardkeep_client::{Member, Replicated, ReplicationPolicy};
 
-use super::{METHOD, Result, server::Conduct};
+use super::{METHOD, Result, plain_http::wire, server::Conduct};
 
 pub(super) const DEADLINE: Duration = Duration::from_secs(1);
 /// The most attempts of wardkeep's proxy by default. Each other proxy gets as many.
@@ -64,9 +64,12 @@ pub(super) enum Way {
     Proxy,
     /// `wardkeep up`, which starts servers of its own.
     Up,
+    ProxyRacing,
+    UpRacing,
     /// A node that starts three servers of its own.
     Node,
     EnvoyHedged,
+    EnvoyRacing,
     Envoy,
     HaProxy,
     Nginx,
@@ -75,11 +78,7 @@ pub(super) enum Way {
     Hedged,
     Single,
     Tower,
-    HttpProxy,
-    HttpUp,
-    HttpHaProxy,
     HaProxyWithTimeout,
-    HttpNginx,
     Caddy,
     Traefik,
 }
@@ -87,18 +86,21 @@ pub(super) enum Way {
 impl Way {
     pub(super) fn name(self) -> &'static str {
         match self {
-            Self::Proxy | Self::HttpProxy => "wardkeep",
+            Self::Proxy => "wardkeep",
             Self::Node => "a node in front of a program",
             Self::EnvoyHedged => "Envoy, hedged",
+            Self::EnvoyRacing => "Envoy, racing",
             Self::Envoy => "Envoy",
-            Self::HaProxy | Self::HttpHaProxy => "HAProxy",
-            Self::Nginx | Self::HttpNginx => "nginx",
+            Self::HaProxy => "HAProxy",
+            Self::Nginx => "nginx",
             Self::Relay => "a bare relay on h2",
             Self::All => "All(2)",
             Self::Hedged => "Hedged",
             Self::Single => "Single",
             Self::Tower => "tower",
-            Self::Up | Self::HttpUp => "wardkeep up",
+            Self::Up => "wardkeep up",
+            Self::ProxyRacing => "wardkeep, racing",
+            Self::UpRacing => "wardkeep up, racing",
             Self::HaProxyWithTimeout => "HAProxy with a timeout",
             Self::Caddy => "Caddy",
             Self::Traefik => "Traefik",
@@ -106,20 +108,25 @@ impl Way {
     }
 
     pub(super) fn is_up(self) -> bool {
-        matches!(self, Self::Up | Self::HttpUp)
+        matches!(self, Self::Up | Self::UpRacing)
     }
 
-    pub(super) fn is_http(self) -> bool {
-        use Way::*;
-        matches!(self, HttpProxy | HttpUp | HttpHaProxy | HaProxyWithTimeout | HttpNginx | Caddy | Traefik)
+    /// Whether it is ours, and starts several attempts at once.
+    pub(super) fn races(self) -> bool {
+        matches!(self, Self::ProxyRacing | Self::UpRacing | Self::All)
+    }
+
+    /// Its keys under `[proxy]`.
+    pub(super) fn policy(self) -> &'static str {
+        if self.races() { "policy = 'all'\nattempts = 3\n" } else { "" }
     }
 
     /// The version of its program, or `None` if that is not installed. Empty if it needs none.
     pub(super) fn version(self) -> Option<String> {
         let (program, flag) = match self {
-            Self::EnvoyHedged | Self::Envoy => ("envoy", "--version"),
-            Self::HaProxy | Self::HttpHaProxy | Self::HaProxyWithTimeout => ("haproxy", "-v"),
-            Self::Nginx | Self::HttpNginx => ("nginx", "-v"),
+            Self::EnvoyHedged | Self::EnvoyRacing | Self::Envoy => ("envoy", "--version"),
+            Self::HaProxy | Self::HaProxyWithTimeout => ("haproxy", "-v"),
+            Self::Nginx => ("nginx", "-v"),
             Self::Caddy => ("caddy", "version"),
             Self::Traefik => ("traefik", "version"),
             _ => return Some(String::new()),
@@ -147,13 +154,36 @@ pub(super) fn versions(ways: &[Way], file: &str) -> String {
 /// What a way is set up for.
 pub(super) struct Setup<'a> {
     pub(super) members: &'a [String],
-    /// Those of the servers, for a way that starts its own.
+    /// Those of the servers.
     pub(super) conducts: &'a [Conduct],
     pub(super) clients: usize,
     /// Whether the servers have a health service.
     pub(super) has_health: bool,
+    /// The median time of a call. The timeouts of peers are tuned to it.
+    pub(super) usual_seconds: f64,
     /// For configuration files.
     pub(super) dir: &'a Path,
+}
+
+impl<'a> Setup<'a> {
+    /// For one client, and quick servers that have a health service.
+    pub(super) fn new(members: &'a [String], conducts: &'a [Conduct], dir: &'a Path) -> Self {
+        Self { members, conducts, clients: 1, has_health: true, usual_seconds: 0.0, dir }
+    }
+
+    pub(super) fn is_http(&self) -> bool {
+        self.conducts.iter().any(|it| it.is_http)
+    }
+
+    /// So many usual times. One counts as at least 4 ms, because timers are not exact.
+    pub(super) fn usual_times(&self, times: f64) -> Duration {
+        Duration::from_secs_f64(self.usual_seconds.max(0.004) * times)
+    }
+
+    /// A plain client of one address in the protocol of the servers, once that answers.
+    pub(super) async fn direct(&self, address: &str) -> Result<Caller> {
+        if self.is_http() { answering(wire::caller(address), address).await } else { direct(address).await }
+    }
 }
 
 /// wardkeep's client, with its default policy unless one is given.

@@ -135,7 +135,7 @@ impl Front {
             command.args(args);
             command
         };
-        let ours = |verb: &str| (rig.job)(&format!("wardkeep wardkeep {verb} --config {file}"));
+        let ours = |verb: &str| rig.wardkeep(&format!("{verb} --config {file}"));
         let (config, command) = match self {
             Self::Up => (up(rig, day, address)?, ours("up")),
             Self::Released(commit) => {

@@ -19,8 +19,7 @@ use crate::{
     report::{Goal, Report, Row, Spread, Table, number},
 };
 
-const WAYS: [Way; 6] =
-    [Way::HttpProxy, Way::HttpUp, Way::HttpHaProxy, Way::HttpNginx, Way::Caddy, Way::Traefik];
+const WAYS: [Way; 6] = [Way::Proxy, Way::Up, Way::HaProxy, Way::Nginx, Way::Caddy, Way::Traefik];
 
 /// The goal for the CPU at each of [`hop::LOADS`].
 const MAX_TIMES_NGINX: [f64; 3] = [1.5, 2.0, 2.0];
@@ -37,14 +36,15 @@ pub(super) fn measure(rig: &Rig, report: &mut Report) -> Result<()> {
     let (_, files) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, files, files)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let mut cpu = runtime.block_on(hop::table(rig, &WAYS))?;
+    let mut cpu =
+        runtime.block_on(hop::table(rig, &WAYS, Conduct { is_http: true, ..Conduct::default() }))?;
     cpu.name = "HTTP: CPU for a request".into();
     cpu.about = "A client keeps requests in flight to three hyper servers, which send each one back at once: a `GET` with 100 bytes, \
         or a `POST` with 1 MB. The proxies take turns of a second. `wardkeep up` is a proxy, a node and a supervisor."
         .into();
     for (column, name) in cpu.columns[..hop::LOADS.len()].iter().enumerate() {
-        let ratio = |peer: Way| cpu.median(Way::HttpProxy.name(), column) / cpu.median(peer.name(), column);
-        let [caddy, traefik, nginx] = [Way::Caddy, Way::Traefik, Way::HttpNginx].map(ratio);
+        let ratio = |peer: Way| cpu.median(Way::Proxy.name(), column) / cpu.median(peer.name(), column);
+        let [caddy, traefik, nginx] = [Way::Caddy, Way::Traefik, Way::Nginx].map(ratio);
         let most = MAX_TIMES_NGINX[column];
         let what = format!(
             "{}, the proxy uses less CPU than Caddy ({caddy:.2}) and Traefik ({traefik:.2}), and at most {most} times that of nginx ({nginx:.2})",
@@ -54,7 +54,7 @@ pub(super) fn measure(rig: &Rig, report: &mut Report) -> Result<()> {
     }
     // Each needs two files in a proxy.
     let sockets = runtime.block_on(websockets(rig, SOCKETS.min(files.saturating_sub(400) / 2)))?;
-    for way in [Way::HttpProxy, Way::HttpUp] {
+    for way in [Way::Proxy, Way::Up] {
         let kib = sockets.median(way.name(), 0);
         let what = format!("an idle WebSocket takes at most {MAX_KIB} KiB in *{}*: {kib:.1}", way.name());
         report.goals.push(Goal { what, met: kib <= MAX_KIB });
@@ -68,13 +68,8 @@ async fn websockets(rig: &Rig, many: u64) -> Result<Table> {
     for way in rig.chosen(&WAYS, |way| way.name()).into_iter().filter(|way| way.version().is_some()) {
         let (dir, conduct) = (tempfile::tempdir()?, Conduct { is_http: true, ..Conduct::default() });
         let servers = (0..3).map(|_| conduct.start(rig)).collect::<Result<Vec<_>>>()?;
-        let setup = Setup {
-            conducts: &[Conduct { is_http: true, ..Conduct::default() }],
-            members: &addresses(&servers),
-            clients: 1,
-            has_health: true,
-            dir: dir.path(),
-        };
+        let (members, conducts) = (addresses(&servers), [conduct]);
+        let setup = Setup::new(&members, &conducts, dir.path());
         let (_, proxies) = way.open(rig, &setup).await?;
         let (before, mut open) = (resident_mib(&proxies[0])?, Vec::new());
         for number in 0..many {

@@ -25,11 +25,12 @@ pub(in crate::proxies) fn command(
         command
     };
     let (config, mut command) = match way {
-        Way::HttpHaProxy => (haproxy(setup, address, "60s"), program("haproxy", &["-db", "-f", file])),
+        Way::HaProxy => (haproxy(setup, address, "60s"), program("haproxy", &["-db", "-f", file])),
         Way::HaProxyWithTimeout => {
-            (haproxy(setup, address, "20ms"), program("haproxy", &["-db", "-f", file]))
+            let timeout = format!("{}ms", setup.usual_times(5.0).as_millis());
+            (haproxy(setup, address, &timeout), program("haproxy", &["-db", "-f", file]))
         }
-        Way::HttpNginx => (nginx(setup, address, file), program("nginx", &["-c", file])),
+        Way::Nginx => (nginx(setup, address, file), program("nginx", &["-c", file])),
         Way::Caddy => {
             (caddy(setup, address), program("caddy", &["run", "--adapter", "caddyfile", "--config", file]))
         }
@@ -43,8 +44,12 @@ pub(in crate::proxies) fn command(
             (traefik(setup), program("traefik", &flags))
         }
         _ => (
-            format!("protocol = 'http'\nlisten = '{address}'\nmembers = {:?}", setup.members),
-            (rig.job)(&format!("wardkeep wardkeep proxy --config {file}")),
+            format!(
+                "protocol = 'http'\nlisten = '{address}'\nmembers = {:?}\n{}",
+                setup.members,
+                way.policy()
+            ),
+            rig.wardkeep(&format!("proxy --config {file}")),
         ),
     };
     fs::write(file, config)?;
