@@ -327,6 +327,8 @@ impl Steward {
             let (ended, down) = (ward.intent == Intent::Ended, ward.is_down());
             match inner {
                 false => self.quarantine(&id),
+                // The next try starts only wards that are quarantined.
+                true if ended && down && self.is_waiting_for_try(&id) => self.quarantine(&id),
                 true if ended && down => self.settle_down(&id),
                 true => {}
             }

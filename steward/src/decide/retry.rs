@@ -158,6 +158,11 @@ impl Steward {
             && end.is_some_and(|end| end.how != Ending::ShutDown)
     }
 
+    /// Whether a try is planned for this ward, or for its outermost group.
+    pub(crate) fn is_waiting_for_try(&self, id: &WardId) -> bool {
+        self.unit_of(id).and_then(|unit| self.retry_of(&unit)).is_some_and(|retry| retry.due.is_some())
+    }
+
     /// Whether a failure of this ward ends a try.
     pub(crate) fn is_on_trial(&self, id: &WardId) -> bool {
         self.unit_of(id).and_then(|unit| self.retry_of(&unit)).is_some_and(|retry| retry.due.is_none())

@@ -521,6 +521,35 @@ fn a_ward_whose_group_has_failed_before_its_turn_in_a_try_is_tried_after_a_new_b
     recovers_with_retries(shape, 9_709_392_783_090_433_641, [gives_up, is_tried].concat());
 }
 
+#[test]
+fn a_nested_group_that_gives_up_while_its_parent_is_quarantined_is_tried_with_the_parent() {
+    use Mishap::{Break, Connect, Crash, Done, Leak, Pass, Reboot, Restart};
+    use wardkeep_steward::Strategy::{OneForOne, RestForOne};
+    let shape =
+        Shape { strategies: [RestForOne, RestForOne, OneForOne], restartable: [false; 3], ..Shape::plain() };
+    let (first_of, nested) = (|node| WardId::new(node, "a"), || WardId::new("o", "e"));
+    let gives_up = vec![
+        Break(nested(), true),
+        Done(first_of("m")),
+        Leak("m", 0),
+        Connect("m"),
+        Crash(first_of("m")),
+        Leak("m", 0),
+        Leak("m", 0),
+        Crash(first_of("m")),
+        Leak("m", 0),
+        Pass(905),
+        Reboot("o"),
+        Crash(WardId::new("m", "c")),
+        Crash(first_of("n")),
+        Pass(847),
+        Pass(758),
+        Pass(871),
+    ];
+    let fails_again = vec![Restart(nested()), Restart(first_of("o")), Reboot("o"), Pass(560)];
+    recovers_with_retries(shape, 6_636_232_050_986_298_049, [gives_up, fails_again].concat());
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(192) })]
 
