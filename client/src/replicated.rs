@@ -155,7 +155,7 @@ impl Replicated {
     /// For the report of a proxy. It connects only to nodes that have not replied to their attempts since the last call of this.
     #[doc(hidden)]
     pub fn find_unreachable_nodes(&self) -> futures_util::future::BoxFuture<'_, Vec<v1::UnreachableNode>> {
-        Box::pin(self.shared.members.find_unreachable_nodes())
+        self.shared.members.find_unreachable_nodes()
     }
 
     /// Stops following the directory, cancels losing attempts that still run, and waits until they have
@@ -222,7 +222,7 @@ impl Replicated {
         }
         let id = identify::assign_call_id(&mut request, &context);
         let checks = self.roster.first_checks(&method.path, now, context.remaining(now));
-        let call = Box::pin(call::call(shared, method, request, context.into(), id, now, record));
+        let call = call::call(shared, method, request, context.into(), id, now, record);
         let Some(checks) = checks else { return call };
         Box::pin(async move {
             checks.await;

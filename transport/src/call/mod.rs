@@ -41,11 +41,14 @@ use wardkeep_proto::{
     protocol::http::message::HttpRequest,
 };
 
-use crate::{CallError, CallSummary, Ending, Report, call::identify::TIMER_SKEW, records::RecordCall};
+use crate::{
+    CallError, CallSummary, Ending, Report, call::identify::TIMER_SKEW, connection::BoxFuture,
+    records::RecordCall,
+};
 
 /// Carries out a call.
 //
-// Not an `async fn`: its future would have space for each argument twice.
+// Not an `async fn`: its future would have space for each argument twice, and would be compiled in the caller's crate.
 pub fn call(
     shared: Arc<Shared>,
     mut method: Arc<Method>,
@@ -54,12 +57,12 @@ pub fn call(
     id: Option<Uuid>,
     started: Instant,
     record: Option<Arc<dyn RecordCall>>,
-) -> impl Future<Output = Result<Response<Body>, Status>> + Send {
+) -> BoxFuture<Result<Response<Body>, Status>> {
     let http = HttpRequest::of(&request).cloned();
     let (mut parts, body) = request.into_parts();
     // A handler may pass on the headers of its own call.
     let has_allowance = remove_header(&mut parts.headers, &ALLOWANCE).is_some();
-    async move {
+    Box::pin(async move {
         shared.stats.calls.fetch_add(1, Relaxed);
         let deadline = context.limit(started).map(|_| context.deadline);
         let allowed = context.remaining(started);
@@ -147,7 +150,7 @@ pub fn call(
             running.add_losses(status.metadata_mut().as_mut());
             status
         })
-    }
+    })
 }
 
 /// The result of a call. `ended` is `None` after its deadline, and `Some(None)` if all attempts have failed.

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::FutureExt as _;
+use futures_util::{FutureExt as _, future::BoxFuture};
 use http::{HeaderValue, Request, Uri, header::USER_AGENT};
 use tokio::{
     runtime::{self, Handle},
@@ -133,8 +133,9 @@ impl Pool {
     }
 
     /// Whether the server answers the handshake of a new connection. gRPC's libraries do that while all handlers are busy.
-    pub(crate) async fn is_alive(&self) -> bool {
-        self.dialer.open(&self.uri).await.is_ok()
+    // Boxed so that HTTP/2 is compiled here, and not once more in each crate that calls it.
+    pub(crate) fn is_alive(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async { self.dialer.open(&self.uri).await.is_ok() })
     }
 
     /// Waits for a free stream.

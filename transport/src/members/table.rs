@@ -13,7 +13,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use tokio::{sync::watch, time::Instant};
 use wardkeep_balance::{
     MemberStats,
@@ -148,15 +148,17 @@ impl Members {
     }
 
     /// The nodes that the directory calls ready, and to which no connection can be opened.
-    pub async fn find_unreachable_nodes(&self) -> Vec<v1::UnreachableNode> {
-        let view = self.view.load_full();
-        let checks =
-            view.peers.iter().filter(|it| it.member.is_listed).map(|Peer { member, link, .. }| async {
-                let (why, since) = link.check_reachable(!member.ready).await.err()?;
-                let lasted = Some(wardkeep_proto::duration(since.elapsed()));
-                Some(v1::UnreachableNode { node: member.name.clone(), why: why.to_string(), lasted })
-            });
-        join_all(Vec::from_iter(checks)).await.into_iter().flatten().collect()
+    pub fn find_unreachable_nodes(&self) -> BoxFuture<'_, Vec<v1::UnreachableNode>> {
+        Box::pin(async {
+            let view = self.view.load_full();
+            let checks =
+                view.peers.iter().filter(|it| it.member.is_listed).map(|Peer { member, link, .. }| async {
+                    let (why, since) = link.check_reachable(!member.ready).await.err()?;
+                    let lasted = Some(wardkeep_proto::duration(since.elapsed()));
+                    Some(v1::UnreachableNode { node: member.name.clone(), why: why.to_string(), lasted })
+                });
+            join_all(Vec::from_iter(checks)).await.into_iter().flatten().collect()
+        })
     }
 
     /// The most workers that a copy of a service has shown.

@@ -126,7 +126,7 @@ impl Pool {
         let is_reused = idle.is_some();
         let connection = match idle {
             Some(connection) => connection,
-            None => Box::pin(self.open_http1()).await?,
+            None => self.open_http1().await?,
         };
         Ok(Connection { sender: Sender::Http1(connection, self.clone()), is_reused })
     }
@@ -148,19 +148,22 @@ impl Pool {
         (age < max_age).then(|| idle.remove(latest).connection)
     }
 
-    async fn open_http1(&self) -> Result<Box<Http1>, BoxError> {
-        let socket = TokioIo::new(Hooked { io: self.open().await?, hook: IgnoreClosed });
-        let mut builder = http1::Builder::new();
-        builder.title_case_headers(true).max_buf_size(MAX_BUFFER_BYTES);
-        // RFC 9112, sections 5.1 and 5.2: a proxy mends these.
-        builder
-            .allow_spaces_after_header_name_in_responses(true)
-            .allow_obsolete_multiline_headers_in_responses(true);
-        // A program that prints a stray line among its headers still gets its page through, as with nginx.
-        builder.ignore_invalid_headers_in_responses(true);
-        let (sender, connection) = builder.handshake(socket).await?;
-        let driver = Driver::new(self.until_closed(connection.with_upgrades()));
-        Ok(Box::new(Http1 { sender, driver, runtime: Handle::current().id() }))
+    // Boxed, like the next one, so that hyper's client is compiled here, and not once more in each crate that calls it.
+    fn open_http1(&self) -> BoxFuture<'_, Result<Box<Http1>, BoxError>> {
+        Box::pin(async {
+            let socket = TokioIo::new(Hooked { io: self.open().await?, hook: IgnoreClosed });
+            let mut builder = http1::Builder::new();
+            builder.title_case_headers(true).max_buf_size(MAX_BUFFER_BYTES);
+            // RFC 9112, sections 5.1 and 5.2: a proxy mends these.
+            builder
+                .allow_spaces_after_header_name_in_responses(true)
+                .allow_obsolete_multiline_headers_in_responses(true);
+            // A program that prints a stray line among its headers still gets its page through, as with nginx.
+            builder.ignore_invalid_headers_in_responses(true);
+            let (sender, connection) = builder.handshake(socket).await?;
+            let driver = Driver::new(self.until_closed(connection.with_upgrades()));
+            Ok(Box::new(Http1 { sender, driver, runtime: Handle::current().id() }))
+        })
     }
 
     pub(super) async fn http2(&self) -> Result<Connection, BoxError> {
@@ -175,15 +178,17 @@ impl Pool {
         Ok(Connection { sender: Sender::Http2(Box::new(new)), is_reused: false })
     }
 
-    async fn open_http2(&self) -> Result<Http2, BoxError> {
-        let mut builder = http2::Builder::new(TokioExecutor::new());
-        // Replies that nobody reads must leave room for the others.
-        builder.initial_stream_window_size(1 << 20).initial_connection_window_size(1 << 30);
-        builder.max_header_list_size(MAX_BUFFER_BYTES as u32);
-        let (sender, connection) = builder.handshake(TokioIo::new(self.open().await?)).await?;
-        let runtime = Handle::current();
-        let task = AbortOnDropHandle::new(runtime.spawn(self.until_closed(connection)));
-        Ok(Http2 { sender, _task: Arc::new(task), runtime: runtime.id() })
+    fn open_http2(&self) -> BoxFuture<'_, Result<Http2, BoxError>> {
+        Box::pin(async {
+            let mut builder = http2::Builder::new(TokioExecutor::new());
+            // Replies that nobody reads must leave room for the others.
+            builder.initial_stream_window_size(1 << 20).initial_connection_window_size(1 << 30);
+            builder.max_header_list_size(MAX_BUFFER_BYTES as u32);
+            let (sender, connection) = builder.handshake(TokioIo::new(self.open().await?)).await?;
+            let runtime = Handle::current();
+            let task = AbortOnDropHandle::new(runtime.spawn(self.until_closed(connection)));
+            Ok(Http2 { sender, _task: Arc::new(task), runtime: runtime.id() })
+        })
     }
 }
 
