@@ -502,6 +502,7 @@ impl ReplicatedBuilder {
         (dialer.tls, dialer.member_tls) = (self.tls, self.member_tls);
         dialer.connects_each_runtime = self.connects_each_runtime;
         let channel_shared = ChannelShared {
+            worker_freed: Arc::default(),
             dialer,
             connect_http: self.connect_http,
             local_node: self.local_node,

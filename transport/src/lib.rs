@@ -18,6 +18,7 @@ pub mod call;
 pub mod check;
 pub mod connection;
 mod error;
+pub mod line;
 mod member;
 pub mod members;
 mod observer;

@@ -64,7 +64,7 @@ pub enum Class {
     /// The member's probation is over, or it got no calls for a while. This call probes it.
     Probe,
     Good,
-    /// All its declared workers are busy.
+    /// It has a limit, and all its workers are busy.
     Full,
     /// It may be dead or stuck.
     Suspected,

@@ -3,6 +3,7 @@
 //! A server has one worker, until the user says otherwise or it [shows more](super::workers).
 //!
 //! Closing a connection does not stop a worker of gunicorn, Puma or PHP. So a cancelled request keeps its worker for a while.
+//! If that was the last worker of a server with a limit, it stays taken until the server answers again.
 
 use std::{collections::VecDeque, ops::RangeInclusive, time::Duration};
 
@@ -30,6 +31,9 @@ const CHECK_FOLLOWS: Duration = Duration::from_secs(1);
 /// The age of a request at which a check looks for another worker. It doubles with each check that finds none, so a server with
 /// one worker gets few checks.
 const CHECK_AGES: RangeInclusive<Duration> = Duration::from_millis(2)..=Duration::from_secs(1);
+
+/// A request waits for a worker for at most so many usual times. Then it is sent anyway, because the limit may be wrong.
+const PATIENCE: u32 = 16;
 
 /// How a request has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,6 +71,8 @@ pub struct Occupancy {
     /// The earliest first.
     open: VecDeque<Open>,
     cancelled: Vec<Span>,
+    /// When each cancelled request was sent that may still have the last worker.
+    holding: Vec<Duration>,
     workers: Workers,
     is_checking: bool,
     /// Since one has last found a worker.
@@ -97,16 +103,26 @@ impl Occupancy {
         self.open.insert(self.open.partition_point(|it| it.sent <= now), request);
     }
 
-    /// The request that was `sent` at this time has ended.
-    pub fn end(&mut self, now: Duration, sent: Duration, departure: Departure) {
+    /// The request that was `sent` at this time has ended. Returns whether it holds its worker until [`Self::release`].
+    pub fn end(&mut self, now: Duration, sent: Duration, departure: Departure) -> bool {
         self.check_proof(now);
+        let holds_worker = departure == Departure::Abandoned && self.is_full();
         let index = self.open.partition_point(|it| it.sent < sent);
-        let Some(Open { others, delay, .. }) = self.open.remove(index) else { return };
+        let Some(Open { others, delay, .. }) = self.open.remove(index) else { return false };
         match departure {
             Departure::Answered => self.answered(Span { sent, end: now }, others),
             Departure::Ended => {}
             Departure::Abandoned => self.abandoned(now, sent, delay),
         }
+        if holds_worker {
+            self.holding.push(sent);
+        }
+        holds_worker
+    }
+
+    /// The server has reacted since it got the request that was `sent` at this time, so it has a free worker.
+    pub fn release(&mut self, sent: Duration) {
+        self.holding.retain(|other| *other > sent);
     }
 
     fn abandoned(&mut self, now: Duration, sent: Duration, delay: Duration) {
@@ -120,12 +136,18 @@ impl Occupancy {
     fn answered(&mut self, answer: Span, others: usize) {
         // They are done, or are in nobody's way.
         self.cancelled.retain(|request| request.sent > answer.sent);
+        self.release(answer.sent);
         if self.open_before(answer.sent) >= (self.workers.proven() - 1).max(1) {
             self.proof.get_or_insert(answer);
         }
 
         let gap = answer.end.saturating_sub(answer.sent.max(self.answered_at));
+        let limit = self.workers.limit();
         self.workers.answered(others, answer.end.saturating_sub(answer.sent), gap);
+        // Checks put a new limit to the test at once.
+        if self.workers.limit() != limit {
+            self.fruitless_checks = 0;
+        }
         let gap = if self.gaps == 0 { gap } else { gap.min(self.gap.max(CLEARLY_APART) * LONGEST_GAP) };
         self.gaps = GAPS.min(self.gaps + 1);
         self.gap = (self.gap * (self.gaps - 1) + gap) / self.gaps;
@@ -145,9 +167,12 @@ impl Occupancy {
 
     /// If the requests have taken all known workers, and the server may have more: the time after which to look for one.
     pub fn check_after(&self, now: Duration) -> Option<Duration> {
-        let may_have_more = self.declared.is_none() && !self.has_shown_its_limit();
-        (may_have_more && self.free_as_remembered(now) == 0)
-            .then(|| doubling(CHECK_AGES, self.fruitless_checks))
+        let is_worth_it = match self.workers.limit() {
+            _ if self.declared.is_some() => false,
+            Some(_) => self.is_full(),
+            None => !self.has_shown_its_limit() && self.free_as_remembered(now) == 0,
+        };
+        is_worth_it.then(|| doubling(CHECK_AGES, self.fruitless_checks))
     }
 
     /// Returns whether to send a check now. [`Self::end_check`] has to follow it.
@@ -159,7 +184,7 @@ impl Occupancy {
     pub fn end_check(&mut self, sent: Duration, is_answered: bool) {
         self.is_checking = false;
         let overtaken = if is_answered { self.open_before(sent) } else { 0 };
-        let has_found_worker = overtaken >= self.workers.remembered();
+        let has_found_worker = overtaken >= self.workers.limit().unwrap_or(self.workers.remembered());
         self.fruitless_checks = if has_found_worker { 0 } else { self.fruitless_checks.saturating_add(1) };
         self.workers.check_overtook(overtaken);
         if overtaken > 0 {
@@ -197,9 +222,19 @@ impl Occupancy {
         self.cancelled.iter().map(|request| request.end).fold(self.answered_at, Duration::max)
     }
 
-    /// Whether it has a request for each declared worker.
+    /// How many requests it works on at once, if the user has said so or further ones have clearly waited.
+    pub fn limit(&self) -> Option<usize> {
+        self.declared.or_else(|| self.workers.limit())
+    }
+
+    /// Whether another request would wait there.
     pub fn is_full(&self) -> bool {
-        self.declared.is_some_and(|workers| self.open.len() >= workers)
+        self.limit().is_some_and(|workers| self.open.len() + self.holding.len() >= workers)
+    }
+
+    /// See [`PATIENCE`].
+    pub fn patience(&self) -> Duration {
+        self.workers.usual_time() * PATIENCE
     }
 
     fn busy(&self, now: Duration) -> usize {
@@ -224,6 +259,7 @@ impl Occupancy {
     /// The free workers for hedges. Those go by all that it has ever shown, because they are rare where proofs are.
     pub fn room(&self, now: Duration) -> usize {
         match self.free_as_remembered(now) {
+            _ if self.is_full() => 0,
             // Its sessions cannot use a worker that stays free at another server.
             1 if self.has_sessions => 0,
             free => free,

@@ -3,6 +3,9 @@
 //! If it answers a request or a check while `n` earlier requests stay open, it has `n + 1`. That is remembered until results
 //! contradict it: a model server answers checks, and still has one slot. Results do so if requests take clearly longer whenever
 //! they need one of the workers that are only remembered.
+//!
+//! It has a *limit* if requests take clearly longer whenever they find more others than it has ever shown workers. A server that
+//! answers its checks while it is full never gets one, and a limit that is too low ends with the next check.
 
 use std::time::Duration;
 
@@ -17,6 +20,9 @@ const DOUBT_ANSWERS: f64 = 8.0;
 const CONTRADICTS: f64 = 0.26;
 const MAX_SLOWDOWN: f64 = 1.4;
 
+/// A quicker server gets no limit. A queue in front of it would leave its workers idle for a round trip after each request.
+const LEAST_TIME_FOR_LIMIT: Duration = Duration::from_millis(5);
+
 /// The numbers are of workers besides the first.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Workers {
@@ -28,6 +34,10 @@ pub(super) struct Workers {
     usual_answers: f64,
     /// By how much it is higher for the other requests.
     doubt: f64,
+    /// The most that it has ever shown. `None` until it has had a check.
+    most: Option<usize>,
+    /// Like `doubt`, for the requests that have needed even more.
+    waiting: f64,
 }
 
 impl Workers {
@@ -42,6 +52,23 @@ impl Workers {
 
     pub(super) fn is_contradicted(&self) -> bool {
         self.doubt > CONTRADICTS
+    }
+
+    pub(super) fn limit(&self) -> Option<usize> {
+        let most = self.most.filter(|_| self.waiting > CONTRADICTS)?;
+        (self.usual_time() >= LEAST_TIME_FOR_LIMIT).then_some(most + 1)
+    }
+
+    /// How long a request takes that finds a free worker.
+    pub(super) fn usual_time(&self) -> Duration {
+        if self.usual_answers == 0.0 { Duration::ZERO } else { Duration::from_secs_f64(self.usual.exp()) }
+    }
+
+    fn show(&mut self, workers: usize) {
+        if self.most < Some(workers) {
+            self.most = Some(workers);
+            self.waiting = 0.0;
+        }
     }
 
     pub(super) fn advance(&mut self, now: Duration) {
@@ -59,6 +86,9 @@ impl Workers {
 
     /// The answer to a request has overtaken so many.
     pub(super) fn request_overtook(&mut self, now: Duration, requests: usize) {
+        if self.most.is_some() {
+            self.show(requests);
+        }
         if requests > self.proven {
             self.remembered = (self.remembered() - 1).max(requests);
             self.doubt = 0.0;
@@ -71,6 +101,7 @@ impl Workers {
 
     pub(super) fn check_overtook(&mut self, requests: usize) {
         self.remembered = self.remembered.max(requests);
+        self.show(self.remembered);
     }
 
     /// A request that had found so many `others` was answered. It `took` so long, of which the `last_part` followed the answer before it.
@@ -83,7 +114,11 @@ impl Workers {
         }
         // If it was slow in its last part, too, a wait does not explain that. A cheap request says nothing against one.
         let slowdown = (log(took) - self.usual).min(log(took) - log(last_part));
-        self.doubt += (slowdown.clamp(0.0, MAX_SLOWDOWN) - self.doubt) / DOUBT_ANSWERS;
+        let slowdown = slowdown.clamp(0.0, MAX_SLOWDOWN);
+        self.doubt += (slowdown - self.doubt) / DOUBT_ANSWERS;
+        if self.most.is_some_and(|most| others > most) {
+            self.waiting += (slowdown - self.waiting) / DOUBT_ANSWERS;
+        }
     }
 }
 

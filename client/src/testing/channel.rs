@@ -259,7 +259,10 @@ impl Pilot {
         if sent.ended.is_none() {
             let took = now.saturating_sub(sent.at);
             sent.ended = Some((took, false));
-            self.members[*flight.race.member(attempt)].occupancy.end(now, sent.at, Departure::Abandoned);
+            let occupancy = &mut self.members[*flight.race.member(attempt)].occupancy;
+            occupancy.end(now, sent.at, Departure::Abandoned);
+            // There are no checks here.
+            occupancy.release(sent.at);
             let record = Record::cancelled(&flight.rules, attempt, took, won, expired);
             self.record(now, flight, attempt, took, Some(record));
             flight.actions.push(SimAction::Cancel(attempt));

@@ -39,7 +39,7 @@ impl Tests {
 pub(super) struct Avoidance {
     /// The least time between two calls that test it.
     pub(super) pause: Duration,
-    /// It gets its share while the others have no free worker. A few long requests can make a good copy look slow.
+    /// It is only suspected of slowness, so its latency decides about its share. A few long requests can make a good copy look slow.
     pub(super) helps_out: bool,
     pub(super) is_outlier: bool,
 }

@@ -25,7 +25,7 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
-use wardkeep_balance::load::Occupancy;
+use wardkeep_balance::endpoint::MemberHealth;
 use wardkeep_proto::{
     affinity::{self, Affinity, BadSessions},
     duration,
@@ -33,8 +33,12 @@ use wardkeep_proto::{
     v1,
 };
 use wardkeep_steward::Siblings;
+use wardkeep_transport::line::Line;
 
-pub(super) use self::{lease::Lease, turns::Choice};
+pub(super) use self::{
+    lease::Lease,
+    turns::{Choice, Turn},
+};
 use wardkeep_process::{
     ProcessStats, Standings, Started, Usage,
     containers::{Container, Engine, same_run},
@@ -87,7 +91,7 @@ pub(super) struct Endpoint {
     /// Notified again and again while a signal has stopped it, or it is given up.
     pub(super) stopped: Notify,
     /// Of its sessions.
-    line: turns::Line,
+    line: Arc<Line>,
     state: Mutex<State>,
 }
 
@@ -105,9 +109,10 @@ pub(super) struct State {
     /// The requests that it has lost lately.
     pub(super) lost: Vec<v1::RequestId>,
     pub(super) calls: HashMap<u64, CallInProgress>,
-    occupancy: Occupancy,
-    /// The latest that has looked for another worker.
-    check: Option<AbortOnDropHandle<()>>,
+    /// What its calls have shown: its workers, its latency and its failures.
+    routing: MemberHealth,
+    /// Those that look for a free worker.
+    checks: Vec<AbortOnDropHandle<()>>,
     /// The latest requests that may be repeated, and whose calls have ended.
     ended: VecDeque<Uuid>,
     pub(super) total_calls: u64,
@@ -119,7 +124,7 @@ pub(super) struct State {
     pub(super) has_answered: bool,
     /// When the caller left of a call that may not be repeated. A server with one thread goes on with such a call.
     pub(super) abandoned_at: Option<Duration>,
-    /// See [`Occupancy::finished_at`]. It may be in the future.
+    /// See [`Occupancy::finished_at`](wardkeep_balance::load::Occupancy::finished_at). It may be in the future.
     pub(super) finished_at: Option<Instant>,
     pub(super) activity: Activity,
     /// The first reason for which it would have been replaced without `--observe`. The text follows its name.
@@ -173,7 +178,7 @@ impl State {
 
     /// Whether it may have closed its port to finish calls before it exits. Most servers also finish those that were cancelled.
     pub(super) fn may_be_finishing(&self) -> bool {
-        let has_cancelled = self.occupancy.finished_at() > self.occupancy.answered_at();
+        let has_cancelled = self.routing.occupancy.finished_at() > self.routing.occupancy.answered_at();
         let is_recent = self.finished_at.is_some_and(|at| at.elapsed() < FINISHING_MARGIN);
         !self.calls.is_empty() || has_cancelled && is_recent
     }
@@ -321,7 +326,7 @@ pub(crate) struct Copies {
     queue: Mutex<Option<Arc<CallQueue>>>,
     declared_workers: Mutex<Option<usize>>,
     /// Of calls without a session. See [`turns`].
-    line: turns::Line,
+    line: Arc<Line>,
     worker_freed: Notify,
     /// CPU time of all copies so far.
     cpu: Mutex<Duration>,
@@ -396,7 +401,7 @@ impl Copies {
     fn count_workers(&self) {
         let workers = *self.declared_workers.lock();
         let ready = self.ready.borrow().clone().unwrap_or_default();
-        ready.iter().for_each(|endpoint| endpoint.state().occupancy.declared = workers);
+        ready.iter().for_each(|endpoint| endpoint.state().routing.occupancy.declared = workers);
         if let Some(queue) = &*self.queue.lock() {
             queue.set_copies(ready.len());
         }

@@ -22,10 +22,11 @@ use wardkeep_proto::{
     protocol::http::message::HttpRequest,
 };
 use wardkeep_server::boxed_service::Serve;
+use wardkeep_transport::check;
 
 use self::faults::History;
 use super::{
-    copies::{CallInProgress, Choice, Copies, Lease},
+    copies::{CallInProgress, Choice, Copies, Lease, Turn},
     frozen::until_stream_is_lost,
     retries::Retries,
     upstream::Fault,
@@ -132,7 +133,7 @@ impl Forwarding {
                 Ok(None) => return self.give_up(history),
                 Err(full) => return self.give_up(history.or_else(full.error(self.context.ward()))),
             };
-            let endpoint = lease.endpoint.clone();
+            let endpoint = lease.copy.endpoint.clone();
 
             let fault = match self.attempt(lease, payload, &history.tried).await {
                 Ok(reply) => {
@@ -175,12 +176,13 @@ impl Forwarding {
             self.progress.work.renew();
 
             let (call, left) = self.describe();
-            let lease = match self.copies.lease(tried, call, left, None) {
+            let lease = match self.copies.lease(tried, call, left, Turn::Arrived) {
                 None => None,
                 Some(Choice::Leased(lease)) => Some(lease),
-                Some(Choice::WaitIn(line)) => {
+                Some(Choice::WaitIn(line, patience)) => {
                     self.progress.work.pause();
-                    let lease = Box::pin(self.copies.lease_in_turn(line, tried, || self.describe())).await;
+                    let lease =
+                        Box::pin(self.copies.lease_in_turn(line, patience, tried, || self.describe())).await;
                     self.progress.work.renew();
                     lease?
                 }
@@ -215,7 +217,8 @@ impl Forwarding {
         payload: &mut impl Payload,
         tried: &[u64],
     ) -> Result<Response<Body>, Fault> {
-        let endpoint = lease.endpoint.clone();
+        let copy = lease.copy.clone();
+        let endpoint = &copy.endpoint;
         self.context.set_copy(endpoint.outgoing.clone(), endpoint.id());
         if let Some(attempt) = self.context.attempt() {
             attempt.notes.lock().sent_to(endpoint.number, endpoint.release.load(Relaxed));
@@ -226,9 +229,9 @@ impl Forwarding {
         tokio::select! {
             biased;
             answer = payload.send(self, lease) => answer,
-            () = self.copies.until_stopped(&endpoint, tried, self.sender_repeats()), if can_move => Err(Fault::Silent),
+            () = self.copies.until_stopped(endpoint, tried, self.sender_repeats()), if can_move => Err(Fault::Silent),
             () = until_stream_is_lost(endpoint.clone(), self.is_safe), if self.streams => Err(Fault::Closed),
-            never = self.copies.look_for_worker(&endpoint), if has_choice => never,
+            never = check::look_for_worker(&copy), if has_choice => never,
         }
     }
 }

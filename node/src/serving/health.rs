@@ -19,9 +19,8 @@ use wardkeep_proto::affinity::MAX_SILENCE;
 
 use super::upstream::Fault;
 
-/// After a fault in a call, a copy gets calls only if there is no other. One that fails at once would otherwise always be the
-/// least busy.
-const AVOIDED_FOR: Duration = Duration::from_secs(2);
+/// A copy has just failed if it has had a fault in a call within this time.
+const JUST_FAILED: Duration = Duration::from_secs(2);
 
 /// A copy keeps its sessions while its checks have failed for less than this. One failed check logs nobody out.
 const FAILED_CHECKS_FOR: Duration = Duration::from_secs(2);
@@ -171,7 +170,7 @@ impl Health {
     }
 
     pub(super) fn has_just_failed(&self, now: Instant) -> bool {
-        self.of_last_call.as_ref().is_some_and(|it| now < it.since + AVOIDED_FOR)
+        self.of_last_call.as_ref().is_some_and(|it| now < it.since + JUST_FAILED)
     }
 
     /// Whether its engine has anything against it.
@@ -190,9 +189,9 @@ impl Health {
     }
 
     /// Whether it gets calls only if no other can take them. A check needs a worker, so one that `may_be_busy` may be silent.
-    pub(super) fn is_unwell(&self, now: Instant, may_be_busy: impl FnOnce() -> bool) -> bool {
+    pub(super) fn is_unwell(&self, may_be_busy: impl FnOnce() -> bool) -> bool {
         let is_only_busy = || self.is_silent() && !self.is_frozen() && may_be_busy();
-        self.of_checks.is_some() && !is_only_busy() || self.is_doubted() || self.has_just_failed(now)
+        self.of_checks.is_some() && !is_only_busy() || self.is_doubted()
     }
 
     /// Whether it is alive and in service.
@@ -257,7 +256,7 @@ mod tests {
 
         health.apply(Event::CheckPassed, now);
         health.apply(Event::Broken("late news".to_owned()), now);
-        assert!(health.is_ready() && health.restart_reason().is_none() && !health.is_unwell(now, || false));
+        assert!(health.is_ready() && health.restart_reason().is_none() && !health.is_unwell(|| false));
     }
 
     #[test]
@@ -276,10 +275,10 @@ mod tests {
     fn a_copy_is_avoided_for_a_moment_after_a_fault_but_not_for_being_busy() {
         let now = Instant::now();
         let failed = after([Event::CheckPassed, Event::CallFailed(Fault::Closed)], now);
-        assert!(failed.is_unwell(now, || true) && !failed.is_unwell(now + AVOIDED_FOR, || true));
+        assert!(failed.has_just_failed(now) && !failed.has_just_failed(now + JUST_FAILED));
 
         let silent = after([Event::CheckPassed, SILENT], now);
-        assert!(silent.is_unwell(now, || false) && !silent.is_unwell(now, || true));
+        assert!(silent.is_unwell(|| false) && !silent.is_unwell(|| true));
     }
 
     #[test]

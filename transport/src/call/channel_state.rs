@@ -174,6 +174,18 @@ impl Shared {
         self.members.pick(&method.path, PickRequest { asking, affinity, policy })
     }
 
+    /// Waits in the line of these `targets` until `pick` finds a free worker, or for as long as that is worth it.
+    pub(crate) async fn wait_for_worker(
+        &self,
+        targets: CallTargets,
+        pick: impl Fn() -> Option<CallTargets>,
+    ) -> CallTargets {
+        let patience = targets.first().health.lock().occupancy.patience();
+        let freed = &self.members.channel_shared.worker_freed;
+        let waiting = targets.line().wait(freed, || pick().filter(|it| !it.are_full()));
+        timeout(patience, waiting).await.ok().or_else(pick).unwrap_or(targets)
+    }
+
     /// Like [`Self::pick`], but waits for the first view of the directory, or for the first look-up of names.
     pub(crate) async fn wait_for_members(
         &self,

@@ -29,6 +29,7 @@ use std::{
 
 use ::http::{Request, Response};
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use tokio::{sync::Notify, time::Instant};
 use tonic::{Status, body::Body};
 use uuid::Uuid;
@@ -91,7 +92,8 @@ pub fn call(
         };
         let settings = &shared.settings;
 
-        // 2. A request that may be sent several times is buffered. Then its first member is chosen.
+        // 2. A request that may be sent several times is buffered. Then its first member is chosen. If all are full, it
+        //    waits for the next free worker.
         let payload = if http.as_ref().is_some_and(|request| request.is_whole) {
             Payload::Shared(Bytes::new())
         } else if plan.repeatable() {
@@ -101,7 +103,7 @@ pub fn call(
             Payload::once(body, plan.retry.is_some())
         };
         let mut now = Instant::now();
-        let targets = match shared.pick(&method, affinity, plan.policy, now) {
+        let mut targets = match shared.pick(&method, affinity, plan.policy, now) {
             Some(targets) => targets,
             None => {
                 let first_view = shared.wait_for_members(&method, affinity, plan.policy);
@@ -110,6 +112,13 @@ pub fn call(
                 targets
             }
         };
+
+        if session.is_none() && (targets.are_full() || targets.line().waiting() > 0) {
+            let pick = || shared.pick(&method, affinity, plan.policy, Instant::now());
+            let worker = shared.wait_for_worker(targets, pick).map(Ok);
+            targets = Box::pin(in_time(deadline, worker)).await.map_err(fail)?;
+            now = Instant::now();
+        }
 
         // 3. How many copies are allowed. There are fewer while the members are busy.
         let plan = &payload.plan(&plan);

@@ -1,7 +1,6 @@
 //! The endpoint to one member: its connections, its health and its calls in flight.
 
 use std::{
-    convert::Infallible,
     future::pending,
     net::SocketAddr,
     sync::{
@@ -12,14 +11,17 @@ use std::{
 };
 
 use http::HeaderMap;
-use tokio::{sync::watch, time::Instant};
+use tokio::{
+    sync::{Notify, watch},
+    time::Instant,
+};
 use tonic::Status;
 use tower::ServiceExt as _;
 use uuid::Uuid;
 use wardkeep_balance::{
     Cost, Stats,
     endpoint::{Condition, MemberHealth, Room, Sample},
-    load::Departure,
+    load::{Departure, Occupancy},
     policy::HedgingLimits,
 };
 use wardkeep_proto::{
@@ -51,6 +53,8 @@ pub struct ChannelShared {
     pub hedging_limits: HedgingLimits,
     /// Grows each time a member becomes suspected.
     pub suspicions: watch::Sender<u64>,
+    /// A member with a limit has a free worker again.
+    pub worker_freed: Arc<Notify>,
     pub tasks: Tasks,
     pub created: Instant,
 }
@@ -317,25 +321,12 @@ impl Endpoint {
     }
 
     /// Runs beside an attempt. If that has taken the member's last known worker, a check looks for another.
-    pub(crate) async fn look_for_worker(self: &Arc<Self>) -> Infallible {
+    pub(crate) async fn look_for_worker(self: &Arc<Self>) -> ! {
         // A node counts its workers itself, and a channel of the user may lead to any number of servers.
         if self.is_node() || self.custom.is_some() {
             pending::<!>().await;
         }
-        let now = || self.channel_shared.since_created(Instant::now());
-        let check_after = || self.health.lock().occupancy.check_after(now());
-        check::until_due(check_after, || self.health.lock().occupancy.begin_check(now())).await;
-        self.channel_shared.tasks.run(Box::pin(self.clone().check_for_worker(now())));
-        pending().await
-    }
-
-    async fn check_for_worker(self: Arc<Self>, sent: Duration) {
-        let ask = || match &self.http_server {
-            Some(server) => server.ping(),
-            None => Box::pin(check::ask_grpc(self.checked_channel())),
-        };
-        let is_answered = check::is_answered(ask).await;
-        self.health.lock().occupancy.end_check(sent, is_answered && !self.is_node());
+        check::look_for_worker(self).await
     }
 
     /// Counts an attempt. Another one of its call has been running for this `delay`.
@@ -355,6 +346,35 @@ impl Endpoint {
     }
 }
 
+impl check::Server for Arc<Endpoint> {
+    fn now(&self) -> Duration {
+        self.channel_shared.since_created(Instant::now())
+    }
+
+    fn with_occupancy<T>(&self, work: impl FnOnce(&mut Occupancy) -> T) -> T {
+        work(&mut self.health.lock().occupancy)
+    }
+
+    fn ask(&self) -> futures_util::future::BoxFuture<'_, bool> {
+        Box::pin(async {
+            let is_answered = match &self.http_server {
+                Some(server) => server.ping().await,
+                None => check::ask_grpc(self.checked_channel()).await,
+            };
+            // A node answers without a worker of its program.
+            is_answered && !self.is_node()
+        })
+    }
+
+    fn spawn(&self, check: BoxFuture<()>) {
+        self.channel_shared.tasks.run(check);
+    }
+
+    fn worker_freed(&self) -> &Notify {
+        &self.channel_shared.worker_freed
+    }
+}
+
 impl PartialEq for Endpoint {
     fn eq(&self, other: &Self) -> bool {
         std::ptr::eq(self, other)
@@ -371,7 +391,6 @@ pub(crate) struct InFlight {
 
 impl Drop for InFlight {
     fn drop(&mut self) {
-        let now = self.link.channel_shared.since_created(Instant::now());
-        self.link.health.lock().occupancy.end(now, self.sent, self.departure);
+        check::end_request(&self.link, self.sent, self.departure);
     }
 }

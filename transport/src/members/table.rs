@@ -223,6 +223,7 @@ mod tests {
     fn members(list: impl IntoIterator<Item = Member>) -> Members {
         let dialer = Dialer::new(None, CONNECT_TIMEOUT, HedgingLimits::default().cancels, Arc::default());
         let channel_shared = ChannelShared {
+            worker_freed: Arc::default(),
             dialer,
             connect_http: None,
             local_node: None,

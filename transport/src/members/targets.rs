@@ -12,9 +12,12 @@ use wardkeep_balance::{
 };
 use wardkeep_proto::affinity::Affinity;
 
-use crate::members::{
-    Endpoint,
-    view::{COMPARED, Eligible, Peer, View},
+use crate::{
+    line::Line,
+    members::{
+        Endpoint,
+        view::{COMPARED, Eligible, Peer, View},
+    },
 };
 
 /// A call gets a member more than once, for its copies, until it has this many to ask.
@@ -102,6 +105,15 @@ impl CallTargets {
     /// The member that gets the first attempt, unless the call is a quorum.
     pub(crate) fn first(&self) -> &Arc<Endpoint> {
         &self.peer(&self.compared[self.first]).link
+    }
+
+    /// Whether the member for the first attempt has no free worker, and so no other has one that is well.
+    pub(crate) fn are_full(&self) -> bool {
+        self.compared[self.first].class == Class::Full
+    }
+
+    pub(crate) fn line(&self) -> &Line {
+        &self.eligible.line
     }
 
     /// How many attempts could find a member.

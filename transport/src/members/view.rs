@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use wardkeep_balance::endpoint::{Labels, affinity};
 use wardkeep_proto::{patterns::ANY_SERVICE, sync::Mutex};
 
-use crate::{Member, members::Endpoint};
+use crate::{Member, line::Line, members::Endpoint};
 
 /// A call compares at most so many members, so that its cost does not grow with their number. Already the better of two is nearly
 /// as good as the best of all (Mitzenmacher, 2001). With this many, small fleets get the exact choice.
@@ -36,6 +36,8 @@ pub(super) struct Eligible {
     pub(super) peers: Vec<u32>,
     /// How many copies of the service they have together, beyond one each.
     pub(super) further_copies: usize,
+    /// The calls that have found all of them full.
+    pub(super) line: Line,
 }
 
 impl Eligible {
@@ -69,7 +71,7 @@ impl View {
         }
         let copies = peers.iter().map(|it| self.peers[*it as usize].member.copies_for(service));
         let further_copies = copies.map(|copies| copies.saturating_sub(1) as usize).sum();
-        let eligible = Arc::new(Eligible { path: path.into(), peers, further_copies });
+        let eligible = Arc::new(Eligible { path: path.into(), peers, further_copies, line: Line::default() });
 
         if known.len() >= MAX_METHODS {
             known.clear();

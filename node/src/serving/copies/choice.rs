@@ -4,15 +4,17 @@ use std::{hash::Hasher as _, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 use uuid::Uuid;
+use wardkeep_balance::endpoint::{PickContext, Standing, costs, pick};
 use wardkeep_process::{ProcessStats, state_dir::hasher};
 use wardkeep_proto::{
     affinity::{Affinity, is_crowded},
     protocol::http::is_http,
+    stable_hash::hash,
 };
 
 use super::{
     CallInProgress, Copies, Endpoint, Lease, State,
-    turns::{Choice, Line},
+    turns::{Choice, Turn},
 };
 use crate::serving::avoidance::Tests;
 
@@ -52,8 +54,6 @@ struct Choosing<'a> {
     turn: usize,
     /// The request of which the call is a further attempt.
     repeats: Option<Uuid>,
-    /// No copy that is well has a free worker.
-    are_all_busy: bool,
 }
 
 impl Choosing<'_> {
@@ -73,7 +73,8 @@ impl Choosing<'_> {
         let (last, first) = self.ready.split_at(self.turn.checked_rem(self.ready.len())?);
         let untried = first.iter().chain(last).filter(|endpoint| !tried.contains(&endpoint.number));
         match call.affinity {
-            None => untried.min_by_key(|endpoint| self.rank_by_load(&endpoint.state(), &call.method)),
+            _ if self.ready.len() == 1 => untried.last(),
+            None => self.cheapest(call, &Vec::from_iter(untried)),
             Some(Affinity::Cache(key)) => {
                 let all = self.ready.iter().map(|endpoint| endpoint.state().calls.len()).sum();
                 untried.min_by_key(|endpoint| {
@@ -87,18 +88,27 @@ impl Choosing<'_> {
         }
     }
 
-    fn rank_by_load(&self, state: &State, path: &str) -> impl Ord + use<> {
-        let load = (state.occupancy.load(self.now.elapsed, state.health.is_silent()) * 100.0) as u64;
-        let condition = match self.condition(state) {
-            Condition::Avoided if self.are_all_busy && state.is_suspected_of_slowness() => Condition::Well,
-            condition => condition,
+    /// Of the copies that are equally fit for a call, the one that a channel would choose among such members.
+    fn cheapest<'a>(&self, call: &CallInProgress, copies: &[&'a Arc<Endpoint>]) -> Option<&'a Arc<Endpoint>> {
+        let (method, at) = (hash(call.method.as_bytes()), self.now.elapsed);
+        let asking = PickContext { method, repeatable: call.request.is_some(), at };
+        let look = |endpoint: &&Arc<Endpoint>| {
+            let state = &mut *endpoint.state();
+            state.routing.set_silent(at, state.health.is_silent());
+            state.routing.considered(copies.len());
+            let look = state.routing.look(asking);
+            ((state.offers(&call.method), state.is_withheld, self.condition(state), look.class), look)
         };
-        (state.offers(path), state.is_withheld, condition, state.occupancy.is_full(), load)
+        let (ranks, looks): (Vec<_>, Vec<_>) = copies.iter().map(look).unzip();
+        let costs = Vec::from_iter(costs(&looks, at, self.turn as u64));
+        pick::best(ranks.iter().zip(costs.iter().copied())).map(|place| copies[place])
     }
 
     /// `all` calls are in progress at the copies together.
     fn rank_for_cache(&self, state: &State, path: &str, all: usize) -> impl Ord + use<> {
-        let is_busy = state.occupancy.is_full() || is_crowded(state.calls.len(), all, self.ready.len());
+        let is_busy = state.routing.standing(self.now.elapsed) == Standing::Probation
+            || state.routing.occupancy.is_full()
+            || is_crowded(state.calls.len(), all, self.ready.len());
         (state.offers(path), state.is_withheld, self.condition(state), is_busy)
     }
 
@@ -156,14 +166,20 @@ impl State {
             return Condition::HasHadRequest;
         }
         // The load of a busy copy says how long it has been silent.
-        if self.health.is_unwell(now.instant, || self.occupancy.may_delay_checks(now.elapsed)) {
+        if self.health.is_unwell(|| self.routing.occupancy.may_delay_checks(now.elapsed)) {
             return Condition::Unwell;
         }
         let Some(avoidance) = self.avoidance else { return Condition::Well };
         // A call that had to wait for another would say nothing about the copy.
         let is_due = self.tested_at.is_none_or(|at| now.instant >= at + avoidance.pause)
             && self.calls.values().all(|call| call.streams);
-        if may_test && is_due { Condition::DueForTest } else { Condition::Avoided }
+        if may_test && is_due {
+            Condition::DueForTest
+        } else if avoidance.helps_out {
+            Condition::Well
+        } else {
+            Condition::Avoided
+        }
     }
 
     /// If it is only suspected, its sessions decide about it.
@@ -179,15 +195,18 @@ impl State {
     }
 
     fn is_well(&self, now: Now) -> bool {
-        self.condition(now, None, false) == Condition::Well && !self.health.is_silent() && !self.is_withheld
+        let is_suspected = self.avoidance.is_some()
+            || self.health.is_silent()
+            || self.routing.standing(now.elapsed) != Standing::Good;
+        self.condition(now, None, false) == Condition::Well && !is_suspected && !self.is_withheld
     }
 
     fn has_free_worker(&self, now: Now) -> bool {
-        self.occupancy.free_as_remembered(now.elapsed) > 0 && self.is_well(now)
+        self.routing.occupancy.free_as_remembered(now.elapsed) > 0 && self.is_well(now)
     }
 
     fn room(&self, now: Now) -> usize {
-        if self.is_well(now) { self.occupancy.room(now.elapsed) } else { 0 }
+        if self.is_well(now) { self.routing.occupancy.room(now.elapsed) } else { 0 }
     }
 }
 
@@ -260,13 +279,13 @@ impl Copies {
         }
     }
 
-    /// Gives a call to the best copy whose number is not among `tried`. It has so much time `left`, and may be the `first_in` a line.
+    /// Gives a call to the best copy whose number is not among `tried`. It has so much time `left`.
     pub(in crate::serving) fn lease(
         self: &Arc<Self>,
         tried: &[u64],
         call: CallInProgress,
         left: Option<Duration>,
-        first_in: Option<&Line>,
+        waited: Turn<'_>,
     ) -> Option<Choice> {
         let ready = self.ready.borrow();
         let ready = ready.as_ref()?;
@@ -277,19 +296,25 @@ impl Copies {
             now,
             turn: *turn,
             repeats: call.request.filter(|(_, attempt)| *attempt > 1).map(|(request, _)| request),
-            are_all_busy: !ready.iter().any(|endpoint| endpoint.state().has_free_worker(now)),
         };
+        let are_all_busy = !ready.iter().any(|endpoint| endpoint.state().has_free_worker(now));
         *turn = turn.wrapping_add(1);
         let endpoint = choosing.best(&call, tried)?;
 
         let mut state = endpoint.state();
         let is_session = call.affinity.and_then(Affinity::session).is_some();
-        state.occupancy.has_sessions |= is_session;
-        if state.occupancy.has_sessions && state.occupancy.declared.is_some() {
+        let occupancy = &mut state.routing.occupancy;
+        occupancy.has_sessions |= is_session;
+        let is_binding = occupancy.has_sessions && occupancy.declared.is_some();
+        if is_binding || call.affinity.is_none() && ready.len() > 1 {
             let line = if is_session { &endpoint.line } else { &self.line };
-            let is_first = first_in.is_some_and(|it| Arc::ptr_eq(it, line)) || line.try_lock().is_ok();
-            if state.occupancy.is_full() || !is_first {
-                return Some(Choice::WaitIn(line.clone()));
+            let waits = match waited {
+                Turn::Overdue => false,
+                Turn::FirstIn(own) if Arc::ptr_eq(own, line) => occupancy.is_full(),
+                Turn::FirstIn(_) | Turn::Arrived => occupancy.is_full() || line.waiting() > 0,
+            };
+            if waits {
+                return Some(Choice::WaitIn(line.clone(), (!is_binding).then(|| occupancy.patience())));
             }
         }
         if state.avoidance.is_none() {
@@ -309,7 +334,7 @@ impl Copies {
             call,
             ready.len() > 1,
             left,
-            choosing.are_all_busy,
+            are_all_busy,
             delay,
         )))
     }

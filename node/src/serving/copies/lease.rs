@@ -5,10 +5,11 @@ use std::{sync::Arc, time::Duration};
 use http::HeaderMap;
 use tokio::time::Instant;
 use uuid::Uuid;
-use wardkeep_balance::load::Departure;
-use wardkeep_proto::{affinity::Affinity, error::Code};
+use wardkeep_balance::{endpoint::Sample, load::Departure};
+use wardkeep_proto::{affinity::Affinity, error::Code, stable_hash::hash};
+use wardkeep_transport::check;
 
-use super::{CallInProgress, Copies, Endpoint};
+use super::{CallInProgress, Copies, Endpoint, workers::CopyOfWard};
 use crate::{
     results::{MIN_FAIR_TIME, Outcome},
     serving::{avoidance::Avoidance, status_of},
@@ -19,9 +20,8 @@ const MAX_ENDED: usize = 64;
 
 /// A call counts for a copy until this is dropped.
 pub(in crate::serving) struct Lease {
-    pub(in crate::serving) endpoint: Arc<Endpoint>,
+    pub(in crate::serving) copy: CopyOfWard,
     key: u64,
-    copies: Arc<Copies>,
     /// How the call ends if this is dropped now.
     departure: Departure,
     /// `None` once the call has been counted, or if the copy has no others to be compared with.
@@ -60,7 +60,7 @@ impl Lease {
         let deadline = left.map(|left| begun + left);
         let session = call.affinity.and_then(Affinity::session);
         let mut state = endpoint.state();
-        let is_timed = !are_all_busy && state.occupancy.free_as_remembered(call.sent) > 0;
+        let is_timed = !are_all_busy && state.routing.occupancy.free_as_remembered(call.sent) > 0;
         let trial = has_siblings.then(|| Trial {
             method: call.method.clone(),
             begun,
@@ -77,16 +77,17 @@ impl Lease {
         if !(are_all_busy && state.is_suspected_of_slowness()) {
             state.tested_at = Some(begun);
         }
-        state.occupancy.begin_after(call.sent, delay);
+        state.routing.asked(call.sent, delay.is_zero());
+        state.routing.occupancy.begin_after(call.sent, delay);
         let key = state.total_calls;
         state.calls.insert(key, call);
         drop(state);
-        Self { endpoint, key, copies, departure: Departure::Abandoned, trial }
+        Self { copy: CopyOfWard { endpoint, copies }, key, departure: Departure::Abandoned, trial }
     }
 
     /// The reply has turned out to be one that may never end.
     pub(in crate::serving) fn becomes_subscription(&mut self) {
-        self.endpoint.state().calls.entry(self.key).and_modify(|call| call.streams = true);
+        self.copy.endpoint.state().calls.entry(self.key).and_modify(|call| call.streams = true);
     }
 
     pub(in crate::serving) fn answered(&mut self) {
@@ -103,10 +104,29 @@ impl Lease {
     pub(in crate::serving) fn ended_with(&mut self, end: &HeaderMap) {
         let status = status_of(end);
         self.ended(status.as_ref().is_none_or(|(code, _)| *code == Code::Ok));
+        if status.as_ref().is_some_and(|(code, _)| *code == Code::ResourceExhausted) {
+            self.record(Sample::Full);
+        }
         self.count(|worked| match status {
             Some((code, message)) => Outcome::of(code, &message, worked),
             None => Some(Outcome::Answered),
         });
+    }
+
+    /// Tells the choice of copies about a call that says nothing against the program. `sample` gets its time so far.
+    pub(in crate::serving) fn record(&self, sample: impl FnOnce(Duration) -> Sample) {
+        if let Some(trial) = &self.trial {
+            self.record_sample(&trial.method, trial.session, sample(trial.begun.elapsed()));
+        }
+    }
+
+    fn record_sample(&self, method: &str, session: Option<u64>, sample: Sample) {
+        let now = self.copy.copies.now();
+        let routing = &mut self.copy.endpoint.state().routing;
+        let sample = if session.is_some() { sample.of_session() } else { sample };
+        if routing.is_evidence(sample, session) {
+            routing.record(now, hash(method.as_bytes()), sample);
+        }
     }
 
     /// Counts the call. `outcome` gets the time that the copy has worked on it.
@@ -116,23 +136,32 @@ impl Lease {
         else {
             return;
         };
-        let (number, worked) = (self.endpoint.number, begun.elapsed());
+        let (number, worked) = (self.copy.endpoint.number, begun.elapsed());
         let says_something = |it: &Outcome| !streams || matches!(it, Outcome::Answered | Outcome::Failed);
         let Some(outcome) = outcome(worked).filter(says_something) else { return };
         let took = answered.unwrap_or(worked);
         let is_late = matches!(outcome, Outcome::Late(_));
-        let outcome = self.endpoint.state().results.add(outcome, took);
+        let outcome = self.copy.endpoint.state().results.add(outcome, took);
         if let (Outcome::Answered, Some((request, 2..))) = (outcome, request) {
-            self.copies.mark_overtaken(request, took);
+            self.copy.copies.mark_overtaken(request, took);
         }
         let may_count_against_it = outcome != Outcome::Answered || took >= MIN_FAIR_TIME;
-        if may_count_against_it && self.endpoint.outgoing.had_trouble(begun) {
+        if may_count_against_it && self.copy.endpoint.outgoing.had_trouble(begun) {
             return;
         }
         let is_overtaken = answered.is_none()
-            && self.endpoint.state().calls.get(&self.key).is_some_and(|call| call.is_overtaken);
-        let now = self.copies.now();
-        let mut siblings = self.copies.siblings.lock();
+            && self.copy.endpoint.state().calls.get(&self.key).is_some_and(|call| call.is_overtaken);
+        let sample = match outcome {
+            Outcome::Answered => Sample::Answered(took),
+            Outcome::Failed if is_late => Sample::Expired(took),
+            Outcome::Failed => Sample::Failed(took),
+            _ if is_overtaken => Sample::Overdue(took),
+            _ => Sample::AtLeast(took),
+        };
+        self.record_sample(&method, session, sample);
+
+        let now = self.copy.copies.now();
+        let mut siblings = self.copy.copies.siblings.lock();
         if outcome == Outcome::Answered {
             siblings.answered(now, &number, &method, took);
         }
@@ -141,7 +170,7 @@ impl Lease {
         }
         let is_slow = is_timed && (is_overtaken || siblings.is_slow(&method, took));
         let is_bad = outcome == Outcome::Failed || is_slow;
-        if is_bad && !self.endpoint.state().bad_sessions.counts(session) {
+        if is_bad && !self.copy.endpoint.state().bad_sessions.counts(session) {
             return;
         }
         if outcome != Outcome::Cancelled {
@@ -155,7 +184,7 @@ impl Lease {
             }
         }
         // The next call must not go to a suspect, so this does not wait for the pool.
-        let mut state = self.endpoint.state();
+        let mut state = self.copy.endpoint.state();
         state.avoidance = Avoidance::of(siblings.standing(&number));
         // On a busy service, a few hiccups in a row make a healthy copy a suspect every few seconds. It has to clear itself sooner.
         if is_timed && !is_slow && outcome == Outcome::Answered && state.is_suspected_of_slowness() {
@@ -172,13 +201,10 @@ impl Drop for Lease {
             let has_begun = trial.answered.is_some();
             self.count(|worked| (!has_begun).then(|| Outcome::of_dropped(worked, left)));
         }
-        let mut state = self.endpoint.state();
-        let Some(call) = state.calls.remove(&self.key) else { return };
-        state.occupancy.end(self.copies.now(), call.sent, self.departure);
-        if state.occupancy.has_sessions {
-            self.copies.worker_freed.notify_waiters();
-        }
-        state.finished_at = Some(self.copies.origin.0 + state.occupancy.finished_at());
+        let Some(call) = self.copy.endpoint.state().calls.remove(&self.key) else { return };
+        check::end_request(&self.copy, call.sent, self.departure);
+        let mut state = self.copy.endpoint.state();
+        state.finished_at = Some(self.copy.copies.origin.0 + state.routing.occupancy.finished_at());
         match self.departure {
             Departure::Answered => {
                 state.has_answered = true;
@@ -186,7 +212,7 @@ impl Drop for Lease {
                 state.abandoned_at.take_if(|at| *at < call.sent);
             }
             Departure::Abandoned if call.request.is_none() => {
-                state.abandoned_at = Some(self.copies.now());
+                state.abandoned_at = Some(self.copy.copies.now());
             }
             Departure::Abandoned | Departure::Ended => {}
         }

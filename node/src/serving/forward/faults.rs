@@ -5,6 +5,7 @@ use std::{ops::ControlFlow, sync::atomic::Ordering::Relaxed, time::Duration};
 use h2::Reason;
 use http::Response;
 use tonic::{Status, body::Body};
+use wardkeep_balance::endpoint::Sample;
 use wardkeep_proto::{
     Error,
     error::Code,
@@ -177,6 +178,9 @@ impl Forwarding {
     /// Counts a fault against its copy, unless the copy is not to blame.
     pub(super) fn blame(&self, lease: &mut Lease, fault: &Fault) {
         lease.ended(false);
+        if matches!(fault, Fault::NotListening(_)) {
+            lease.record(|_| Sample::Unreachable);
+        }
         lease.count(|worked| match self.other_cause(fault) {
             Some(status) if status.code() == tonic::Code::DeadlineExceeded => Some(Outcome::Late(worked)),
             // A copy closes its port to finish its last calls. Its checks decide whether that lasts too long.

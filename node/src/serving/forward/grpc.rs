@@ -116,7 +116,7 @@ impl GrpcRequest {
 
     /// Sends the call to one copy, and waits for the headers of its reply.
     async fn send_head(&mut self, call: &Forwarding, lease: &Lease) -> Result<Response<ReplyBody>, Fault> {
-        let upstream = &lease.endpoint.upstream;
+        let upstream = &lease.copy.endpoint.upstream;
         let connection = match self.method {
             Some(method) if method.client_streaming => upstream.connection_for_upload().await?,
             _ => upstream.connection().await?,
@@ -167,7 +167,7 @@ impl Payload for GrpcRequest {
             held: VecDeque::new(),
             given_up: call
                 .streams
-                .then(|| until_stream_is_lost(lease.endpoint.clone(), call.is_safe).boxed()),
+                .then(|| until_stream_is_lost(lease.copy.endpoint.clone(), call.is_safe).boxed()),
             rest: Some((body, lease)),
             framing: Framing::of(&head.headers),
             is_request_open: match &self.messages {
@@ -282,7 +282,7 @@ impl http_body::Body for Reply {
         Poll::Ready(match ready!(self.poll_rest(cx)) {
             Ok(frame) => frame.map(Ok),
             Err(fault) => {
-                self.rest.take().map(|(_, lease)| Err(self.call.broken_off(&lease.endpoint, &fault)))
+                self.rest.take().map(|(_, lease)| Err(self.call.broken_off(&lease.copy.endpoint, &fault)))
             }
         })
     }

@@ -157,7 +157,7 @@ impl Payload for upstream::Request<'_> {
     }
 
     async fn send(&mut self, call: &Arc<Forwarding>, mut lease: Lease) -> Result<Response<Body>, Fault> {
-        let Some(upstream) = &lease.endpoint.upstream.http else {
+        let Some(upstream) = &lease.copy.endpoint.upstream.http else {
             return Err(Fault::NotReady("speaks gRPC".to_owned()));
         };
         let on_resend = || {
@@ -179,7 +179,7 @@ impl Payload for upstream::Request<'_> {
 
         let mut is_subscription = false;
         if let Some(head) = reply.extensions_mut().get_mut::<HttpReply>() {
-            head.copy = Some(lease.endpoint.id());
+            head.copy = Some(lease.copy.endpoint.id());
             is_subscription = head.is_subscription;
         }
         lease.ended_with(reply.headers());
@@ -206,7 +206,7 @@ fn streamed(mut body: Body, mut lease: Lease, is_subscription: bool, call: Arc<F
             }
             Some(Err(_)) if !is_subscription => {
                 call.blame(&mut lease, &Fault::Closed);
-                Some(Err(call.broken_off(&lease.endpoint, &Fault::Closed)))
+                Some(Err(call.broken_off(&lease.copy.endpoint, &Fault::Closed)))
             }
             other => other,
         })
