@@ -15,7 +15,7 @@ use http_body::{Body as _, Frame};
 use http_body_util::BodyExt as _;
 use tokio::{
     select,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tonic::body::Body;
 
@@ -154,37 +154,42 @@ const STEPS: u32 = 10;
 /// behind a large message, so the wait begins again each time the peer has sent or read as much as a whole frame. A peer
 /// that never finishes its headers cannot answer, and sends less.
 ///
-/// `received` is the [count](crate::batched_writes::BatchedWrites::received) of those bytes. A ping is left out if `is_due` returns false. Without `ping_pong`,
+/// `received` is the [count](crate::batched_writes::BatchedWrites::received) of those bytes. Without `ping_pong`,
 /// which h2 gives out once for each connection, this never returns.
 pub async fn until_silent(
     ping_pong: Option<PingPong>,
     (interval, limit): (Duration, Duration),
     received: &AtomicUsize,
-    is_due: impl Fn() -> bool,
 ) {
     let Some(mut ping_pong) = ping_pong else { return pending().await };
     loop {
         sleep(interval).await;
-        if !is_due() {
-            continue;
-        }
-        if ping_pong.send_ping(Ping::opaque()).is_err() {
-            // The connection is ending.
-            return pending().await;
-        }
-        let mut before = received.load(Relaxed);
-        let mut silent_steps = 0;
-        while timeout(limit / STEPS, poll_fn(|cx| ping_pong.poll_pong(cx))).await.is_err() {
-            let now = received.load(Relaxed);
-            silent_steps += 1;
-            if now.wrapping_sub(before) >= MAX_FRAME_SIZE {
-                before = now;
-                silent_steps = 0;
-            } else if silent_steps == STEPS {
-                return;
-            }
+        if ping(&mut ping_pong, limit, received).await.is_none() {
+            return;
         }
     }
+}
+
+/// Pings the peer, and returns how long its answer has taken. `None` if that is over `limit`: see [`until_silent`].
+pub async fn ping(ping_pong: &mut PingPong, limit: Duration, received: &AtomicUsize) -> Option<Duration> {
+    let sent = Instant::now();
+    if ping_pong.send_ping(Ping::opaque()).is_err() {
+        // The connection is ending.
+        return pending().await;
+    }
+    let mut before = received.load(Relaxed);
+    let mut silent_steps = 0;
+    while timeout(limit / STEPS, poll_fn(|cx| ping_pong.poll_pong(cx))).await.is_err() {
+        let now = received.load(Relaxed);
+        silent_steps += 1;
+        if now.wrapping_sub(before) >= MAX_FRAME_SIZE {
+            before = now;
+            silent_steps = 0;
+        } else if silent_steps == STEPS {
+            return None;
+        }
+    }
+    Some(sent.elapsed())
 }
 
 #[cfg(test)]
@@ -240,7 +245,7 @@ mod tests {
             let request = http::Request::post("http://h/").body(()).unwrap();
             let (_reply, mut stream) = requests.send_request(request, false).unwrap();
             stream.send_data(vec![0; upload].into(), true).unwrap();
-            let silent = until_silent(connection.ping_pong(), Pings::Quick.times(), &received, || true);
+            let silent = until_silent(connection.ping_pong(), Pings::Quick.times(), &received);
             select! {
                 biased;
                 ended = connection => panic!("{ended:?}"),

@@ -158,7 +158,7 @@ impl Streams {
         let Ok(greeted) = timeout(limits.handshake_timeout, greeting).await else { return Ok(()) };
         let mut connection = greeted?;
         let times = (limits.keepalive_interval, limits.keepalive_timeout);
-        let silent = until_silent(connection.ping_pong(), times, &received, || true);
+        let silent = until_silent(connection.ping_pong(), times, &received);
         let goaway = async {
             select! {
                 biased;

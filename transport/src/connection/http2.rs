@@ -4,10 +4,13 @@
 //! complete at once gets a task, which ends with its call.
 
 use std::{
-    future::poll_fn,
+    future::{pending, poll_fn},
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
+        atomic::{
+            AtomicBool, AtomicUsize,
+            Ordering::{Relaxed, SeqCst},
+        },
     },
     task::{Context, Poll, Waker},
     time::Duration,
@@ -20,14 +23,18 @@ use h2::{
     client::{self, SendRequest},
 };
 use http::{Request, Response};
-use tokio::{select, time::Instant};
+use tokio::{
+    select,
+    sync::Notify,
+    time::{Instant, sleep, timeout},
+};
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tonic::body::Body;
 use wardkeep_balance::reset_budget::Cancels;
 use wardkeep_proto::{
     batched_writes::BatchedWrites,
     hooked_io::Hooked,
-    http2::{ReceivedBody, send_body, until_silent},
+    http2::{ReceivedBody, ping, send_body},
     sync::Mutex,
 };
 
@@ -43,6 +50,11 @@ const FIELD_OVERHEAD: usize = 32;
 /// Streams on one connection if the server has set no limit. A semaphore counts them, so it has to be a
 /// number.
 const UNLIMITED: usize = 1 << 20;
+
+/// The way to a server may become slower. So after this much data, a ping measures it, with this pause between two. gRPC's servers
+/// allow any number of pings while they send data.
+const MEASURE_AFTER_BYTES: usize = 512 << 10;
+const MEASURE_PAUSE: Duration = Duration::from_millis(500);
 
 pub(super) struct Connection {
     requests: SendRequest<Bytes>,
@@ -178,18 +190,45 @@ impl Driver {
     /// # Errors
     /// Fails unless one of the two sides has closed the connection in order.
     pub(super) async fn run(self, pings: Pings, is_used: impl Fn() -> bool) -> Result<(), BoxError> {
-        let Self { mut connection, mut wider_window, pings: ping_pong, received, is_silent } = self;
+        let Self { mut connection, wider_window, pings: ping_pong, received, is_silent } = self;
+        let (wider_window, is_busy) = (Mutex::new(wider_window), Notify::new());
+        let mut measured_at = 0;
         let connection = poll_fn(|cx| {
             let polled = connection.poll_unpin(cx);
-            // h2 takes it once the server has acknowledged our first SETTINGS.
-            if wider_window.take_if(|size| connection.set_initial_window_size(*size).is_ok()).is_some() {
+            // h2 takes it once the server has acknowledged our earlier SETTINGS.
+            if wider_window.lock().take_if(|size| connection.set_initial_window_size(*size).is_ok()).is_some()
+            {
                 cx.waker().wake_by_ref();
+            }
+            if received.load(Relaxed).wrapping_sub(measured_at) >= MEASURE_AFTER_BYTES {
+                measured_at = received.load(Relaxed);
+                is_busy.notify_waiters();
             }
             polled
         });
-        let is_due = || pings == Pings::Quick || is_used();
+
+        let (interval, limit) = pings.times();
         let silent = async {
-            until_silent(ping_pong, pings.times(), &received, is_due).await;
+            let Some(mut ping_pong) = ping_pong else { return pending().await };
+            let (mut widest, mut measured) = (*wider_window.lock(), Duration::ZERO);
+            loop {
+                let busy = async {
+                    sleep(MEASURE_PAUSE).await;
+                    is_busy.notified().await;
+                };
+                let is_measuring = timeout(interval, busy).await.is_ok();
+                if !is_measuring && pings != Pings::Quick && !is_used() {
+                    continue;
+                }
+                let Some(round_trip) = ping(&mut ping_pong, limit, &received).await else { break };
+                // One long round trip may be a pause of either process.
+                let window = endpoint::wider_window(round_trip.min(measured));
+                measured = if is_measuring { round_trip } else { Duration::ZERO };
+                if window > widest {
+                    widest = window;
+                    *wider_window.lock() = window;
+                }
+            }
             // Before the connection is dropped, which wakes its calls.
             is_silent.store(true, SeqCst);
         };
