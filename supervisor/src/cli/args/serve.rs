@@ -122,6 +122,12 @@ pub struct UpArgs {
     /// Stop the command before starting it again, while calls wait. With =false, the new process starts first [default: true for one copy]
     #[arg(long, requires = "command", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub stop_first: Option<bool>,
+    /// How to send calls that may be repeated. With all, copies race while they have room [default: hedged]
+    #[arg(long, value_enum, hide_possible_values = true)]
+    pub policy: Option<super::PolicyArg>,
+    /// Most attempts of one call [default: 2; for hedged 4 while many are slow]
+    #[arg(long, value_name = "N")]
+    pub attempts: Option<u32>,
     /// Repeat, refuse and replace nothing by wardkeep's own judgement, and record what it would have done
     #[arg(long)]
     pub observe: bool,

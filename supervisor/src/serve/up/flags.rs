@@ -26,6 +26,8 @@ pub(super) fn source(args: &UpArgs, working_folder: &Path) -> Result<Source, Str
     given.extend(args.http_listen.is_some().then_some("http_listen"));
     given_for_proxy.extend(args.listen.is_some().then_some("listen"));
     given_for_proxy.extend(args.affinity.is_some().then_some("affinity"));
+    given_for_proxy.extend(args.policy.is_some().then_some("policy"));
+    given_for_proxy.extend(args.attempts.is_some().then_some("attempts"));
     given_for_proxy.extend(protocol.is_some().then_some("protocol"));
     // The flag only adds to the list in the file.
     given_for_proxy.retain(|key| *key != "trusted_proxies");
@@ -111,6 +113,8 @@ fn of_entrance(args: &UpArgs) -> HttpArgs {
 
 pub(super) fn add_to_proxy(args: &UpArgs, file: &mut ProxyFile) {
     file.affinity = args.affinity.clone().or(file.affinity.take());
+    file.policy = args.policy.or(file.policy);
+    file.attempts = args.attempts.or(file.attempts);
     file.add_http_flags(of_entrance(args));
     args.access_log.clone().add_to(file);
 }
