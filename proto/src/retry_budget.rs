@@ -5,7 +5,7 @@
 //!
 //! | credit | allows |
 //! |---|---|
-//! | 4 to 5 | all repeats, within the budget |
+//! | from 4 | all repeats, within the budget |
 //! | from 3 | one retry as a probe, which costs 1 |
 //! | from 1 | failovers |
 //!
@@ -21,6 +21,9 @@ use std::time::Duration;
 
 /// With this much, an outage gets three retries, and one unlucky retry changes nothing.
 const FULL: f64 = 5.0;
+/// What a cheap retry earns, and up to how much. Then requests that fail everywhere do not end the rescue of others.
+const CHEAP_RETRY: f64 = 3.0;
+const MOST: f64 = 20.0;
 const OPEN: f64 = 4.0;
 const PROBE: f64 = 3.0;
 /// Retries leave this much. So requests that fail everywhere cannot keep other calls from leaving a server that has died.
@@ -96,7 +99,13 @@ impl RetryBudget {
 
     /// A repeat has succeeded.
     pub fn repeat_succeeded(&mut self) {
-        self.credit = (self.credit + 1.0).clamp(OPEN, FULL);
+        self.credit = self.credit.max((self.credit + 1.0).clamp(OPEN, FULL));
+        self.probes = 0;
+    }
+
+    /// A retry has succeeded after a quick failure. Such retries cost little, so they are worth it while one in four succeeds.
+    pub fn cheap_retry_succeeded(&mut self) {
+        self.credit = (self.credit + CHEAP_RETRY).clamp(OPEN, MOST);
         self.probes = 0;
     }
 
@@ -115,7 +124,7 @@ impl RetryBudget {
         // The reserve for failovers returns at the full rate. The first probe is one of the three retries that an outage gets.
         let halvings =
             if self.credit < RESERVE { 0 } else { self.probes.saturating_sub(1).min(MAX_HALVINGS) };
-        self.credit = FULL.min(self.credit + PROBE_RATIO / f64::from(1 << halvings));
+        self.credit = self.credit.max(FULL.min(self.credit + PROBE_RATIO / f64::from(1 << halvings)));
         self.tokens = BURST.min(self.tokens + RATIO);
     }
 
@@ -194,6 +203,22 @@ mod tests {
     fn retries_that_succeed_are_sent_up_to_a_fifth_of_the_calls() {
         assert_eq!(retried(&mut RetryBudget::default(), 10_000, 6, true), 1_667);
         assert!((1_200..=2_010).contains(&retried(&mut RetryBudget::default(), 10_000, 2, true)));
+    }
+
+    #[test]
+    fn cheap_retries_go_on_while_one_in_three_succeeds_and_end_at_one_in_ten() {
+        for (period, goes_on) in [(3, true), (10, false)] {
+            let mut budget = RetryBudget::default();
+            let stays_open = (0..300).all(|retry| {
+                if retry % period == 0 {
+                    budget.cheap_retry_succeeded();
+                } else {
+                    budget.repeat_failed(NOW, Repeat::Retry);
+                }
+                budget.is_open()
+            });
+            assert_eq!(stays_open, goes_on);
+        }
     }
 
     #[test]

@@ -21,9 +21,8 @@ pub fn classes_for_cache(looks: &[EndpointSnapshot]) -> impl Iterator<Item = Cla
     let all: usize = looks.iter().map(|look| look.in_flight).sum();
     looks.iter().map(move |look| {
         let is_overloaded = look.reported_load >= Some(FULL) || is_crowded(look.in_flight, all, looks.len());
-        let class = if look.class == Class::Full { Class::Good } else { look.class };
         // A member is probed by the calls of its own keys.
-        class.max(if is_overloaded { Class::Suspected } else { Class::Good })
+        look.class.max(if is_overloaded { Class::Suspected } else { Class::Good })
     })
 }
 

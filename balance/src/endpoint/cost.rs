@@ -26,6 +26,10 @@ pub struct PickContext {
 /// What is known about a member when a call begins.
 pub struct EndpointSnapshot {
     pub class: Class,
+    /// It has a limit, and all its workers are busy.
+    pub is_full: bool,
+    /// Those that are declared, or that it has shown.
+    pub(crate) workers: usize,
     /// Its attempts, also cancelled ones that it may still work on. One that has lasted long counts several times.
     pub(crate) load: f64,
     /// The attempts that a call waits for.
@@ -41,8 +45,14 @@ pub struct EndpointSnapshot {
     pub(crate) fresh_load: f64,
 }
 
-/// The cost of a call to each member. Lower is better. `turn` is the number of the call.
-pub fn costs(looks: &[EndpointSnapshot], at: Duration, turn: u64) -> impl Iterator<Item = f64> {
+/// The cost of a call to each member. Lower is better. `turn` is the number of the call. So many calls are `waiting` for a free worker.
+pub fn costs(
+    looks: &[EndpointSnapshot],
+    at: Duration,
+    turn: u64,
+    waiting: usize,
+) -> impl Iterator<Item = f64> {
+    let full = looks.iter().filter(|look| look.is_full).count();
     let usual = move |pace: fn(&EndpointSnapshot) -> Option<&LatencyEstimate>| {
         let means = looks.iter().filter_map(|look| pace(look)?.known_mean());
         lower_median(means).unwrap_or(DEFAULT_LATENCY).max(1e-6)
@@ -60,7 +70,14 @@ pub fn costs(looks: &[EndpointSnapshot], at: Duration, turn: u64) -> impl Iterat
         };
         let free = 1.0 - look.fresh_load.min(0.9);
         let held_back = if drawn < look.share { 1.0 } else { SLOW_START_PENALTY };
-        let calls = look.load + 1.0;
+        let workers = look.workers as f64;
+        let ahead = match look.is_full {
+            // The call would wait. A member that is slow, or whose limit is not known yet, must not get all such calls.
+            true => look.load.max(workers) + waiting as f64 / full as f64,
+            false if full > 0 && look.load < workers => look.load / workers,
+            false => look.load,
+        };
+        let calls = ahead + 1.0;
         (calls + (slowness - 1.0) * calls.min(SLOW_CALLS)) * held_back / free
     })
 }
@@ -102,7 +119,7 @@ mod tests {
     }
 
     fn costs_of(members: &[MemberHealth], method: u64) -> Vec<f64> {
-        costs(&Vec::from_iter(members.iter().map(|it| look(it, method))), NOW, 0).collect()
+        costs(&Vec::from_iter(members.iter().map(|it| look(it, method))), NOW, 0, 0).collect()
     }
 
     #[test]
@@ -116,6 +133,22 @@ mod tests {
     fn a_member_that_has_not_had_the_method_is_judged_by_its_others() {
         let members = [member(&[5]), member(&[50]), member(&[5])];
         assert!(matches!(costs_of(&members, 7)[..], [1.0, slow, 1.0] if slow > 5.0));
+    }
+
+    #[test]
+    fn beside_a_full_member_a_call_takes_a_free_worker_but_no_longer_queue() {
+        // Whether a call goes to a member with so many workers and calls, and not to one whose only worker is taken.
+        let is_taken = |workers: Option<usize>, calls: u32, waiting: usize| {
+            let mut members = [MemberHealth::new(Some(1)), MemberHealth::new(workers)];
+            members[0].occupancy.begin(NOW);
+            (0..calls).for_each(|_| members[1].occupancy.begin(NOW));
+            let looks = members.each_ref().map(|it| look(it, 0));
+            let costs = Vec::from_iter(costs(&looks, NOW, 0, waiting));
+            costs[1] < costs[0]
+        };
+        assert!(is_taken(Some(8), 5, 0));
+        assert!(!is_taken(None, 3, 0));
+        assert!(is_taken(None, 3, 5));
     }
 
     #[test]

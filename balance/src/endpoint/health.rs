@@ -261,7 +261,6 @@ impl MemberHealth {
             _ if self.reported != Condition::Healthy => Class::Suspected,
             // With calls, it may only be busy. Then its load says how long it has been.
             _ if self.is_silent && !self.occupancy.may_delay_checks(at) => Class::Suspected,
-            Standing::Good if self.occupancy.is_full() => Class::Full,
             Standing::Good if repeatable && is_stale && !self.is_silent && self.occupancy.free(at) > 0 => {
                 Class::Probe
             }
@@ -274,6 +273,8 @@ impl MemberHealth {
         let own = own.filter(|it| !is_stale && at.saturating_sub(it.seen_at) < STALE_AFTER);
         EndpointSnapshot {
             class,
+            is_full: self.occupancy.is_full(),
+            workers: self.occupancy.workers(),
             in_flight: self.occupancy.open(),
             load: self.occupancy.load(at, self.is_silent),
             overall: (!is_stale).then_some(self.overall),

@@ -64,8 +64,6 @@ pub enum Class {
     /// The member's probation is over, or it got no calls for a while. This call probes it.
     Probe,
     Good,
-    /// It has a limit, and all its workers are busy.
-    Full,
     /// It may be dead or stuck.
     Suspected,
     /// It has failed too often.

@@ -9,6 +9,6 @@ mod queueing;
 mod workers;
 
 pub use self::{
-    occupancy::{Departure, Occupancy},
+    occupancy::{Departure, Occupancy, Places},
     queueing::Queueing,
 };

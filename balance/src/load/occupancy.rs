@@ -5,7 +5,7 @@
 //! Closing a connection does not stop a worker of gunicorn, Puma or PHP. So a cancelled request keeps its worker for a while.
 //! If that was the last worker of a server with a limit, it stays taken until the server answers again.
 
-use std::{collections::VecDeque, ops::RangeInclusive, time::Duration};
+use std::{collections::VecDeque, iter::Sum, ops::RangeInclusive, time::Duration};
 
 use wardkeep_proto::backoff::doubling;
 
@@ -59,6 +59,26 @@ struct Open {
     others: usize,
     /// For how long another attempt of the request had been running.
     delay: Duration,
+}
+
+/// The workers of servers that have a limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Places {
+    all: usize,
+    free: usize,
+}
+
+impl Places {
+    /// How many attempts of one call may start at once. Half of the workers stay free, because the losers keep theirs.
+    pub fn to_race(self) -> usize {
+        self.free.saturating_sub(self.all / 2)
+    }
+}
+
+impl Sum for Places {
+    fn sum<I: Iterator<Item = Self>>(servers: I) -> Self {
+        servers.fold(Self::default(), |sum, it| Self { all: sum.all + it.all, free: sum.free + it.free })
+    }
 }
 
 /// The requests that one server has from us.
@@ -224,12 +244,19 @@ impl Occupancy {
 
     /// How many requests it works on at once, if the user has said so or further ones have clearly waited.
     pub fn limit(&self) -> Option<usize> {
-        self.declared.or_else(|| self.workers.limit())
+        // Sessions cannot take the next free worker, so they would overtake the requests that wait for one.
+        self.declared.or_else(|| self.workers.limit().filter(|_| !self.has_sessions))
     }
 
     /// Whether another request would wait there.
     pub fn is_full(&self) -> bool {
         self.limit().is_some_and(|workers| self.open.len() + self.holding.len() >= workers)
+    }
+
+    /// `None` unless it has a limit.
+    pub fn places(&self, now: Duration) -> Option<Places> {
+        let all = self.limit()?;
+        Some(Places { all, free: if self.is_full() { 0 } else { all.saturating_sub(self.busy(now)) } })
     }
 
     /// See [`PATIENCE`].
@@ -321,6 +348,61 @@ mod tests {
         server.begin_after(MS * 900, MS * 900);
         server.end(MS * 1_000, MS * 900, Departure::Abandoned);
         assert_eq!([1_890, 1_910].map(|at| server.free(MS * at)), [0, 1]);
+    }
+
+    /// A server that has had a check, and then ten times a request alone and two at once.
+    fn after_pairs(takes: Duration, second_takes: Duration) -> Occupancy {
+        let mut server = Occupancy::default();
+        server.end_check(Duration::ZERO, true);
+        for now in (1..=10).map(Duration::from_secs) {
+            server.begin(now);
+            server.end(now + takes, now, Departure::Answered);
+
+            let now = now + MS * 500;
+            server.begin(now);
+            server.begin(now);
+            server.end(now + takes, now, Departure::Answered);
+            server.end(now + second_takes, now, Departure::Answered);
+        }
+        server
+    }
+
+    #[test]
+    fn a_server_gets_a_limit_only_if_overlapping_requests_wait_for_long() {
+        assert_eq!(after_pairs(MS * 50, MS * 100).limit(), Some(1));
+        assert_eq!(after_pairs(MS * 50, MS * 52).limit(), None);
+        assert_eq!(after_pairs(MS * 2, MS * 4).limit(), None);
+    }
+
+    #[test]
+    fn a_check_that_a_full_server_answers_ends_its_limit() {
+        let (mut server, now) = (after_pairs(MS * 50, MS * 100), MS * 20_000);
+        server.begin(now);
+        assert!(server.is_full() && server.begin_check(now + MS * 5));
+        server.end_check(now + MS * 5, true);
+        assert!(!server.is_full());
+    }
+
+    #[test]
+    fn a_loser_holds_the_last_worker_until_the_server_reacts() {
+        for (workers, holds) in [(1, true), (2, false)] {
+            let mut server = Occupancy::new(Some(workers));
+            server.begin(MS);
+            assert_eq!(server.end(MS * 2, MS, Departure::Abandoned), holds);
+            assert_eq!(server.is_full(), holds);
+            server.release(MS);
+            assert!(!server.is_full());
+        }
+    }
+
+    #[test]
+    fn attempts_race_only_for_the_first_half_of_the_workers() {
+        let to_race = |requests: u32| {
+            let mut server = Occupancy::new(Some(8));
+            (0..requests).for_each(|it| server.begin(MS * it));
+            server.places(MS * 10).unwrap().to_race()
+        };
+        assert_eq!([0, 2, 4, 8].map(to_race), [4, 2, 0, 0]);
     }
 
     #[test]

@@ -157,11 +157,13 @@ impl AttemptBudget {
         answered_in: Option<Duration>,
     ) {
         let (record, now) = (self.record(call), call.began_at + now);
+        let is_slow = record.queueing.is_slow(failure.took);
         match answered_in {
+            Some(_) if failure.repeat == Repeat::Retry && !is_slow => record.retries.cheap_retry_succeeded(),
             Some(_) => record.retries.repeat_succeeded(),
             None => record.retries.repeat_failed(now, failure.repeat),
         }
-        if record.queueing.is_slow(failure.took) {
+        if is_slow {
             match answered_in {
                 Some(took) if took * 2 < failure.took => record.slow_repeats.repeat_succeeded(),
                 _ => record.slow_repeats.repeat_failed(now, failure.repeat),

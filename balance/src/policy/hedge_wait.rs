@@ -12,6 +12,8 @@ use std::time::Duration;
 
 /// The patience before any hedge has ended. One in 1,000 log-normal times is longer.
 const FIRST_PATIENCE: f64 = 3.1;
+/// Until a hedge has lost, the wait is at most so many usual times. Otherwise times that differ widely might never get a first one.
+const LONGEST_FIRST_WAIT: f64 = 16.0;
 /// One in ten log-normal times is longer.
 const LEAST_PATIENCE: f64 = 1.3;
 /// A hedge that leaves only one worker free waits with so many times the patience.
@@ -41,6 +43,7 @@ pub(crate) struct HedgeWait {
     variance: f64,
     answers: f64,
     patience: f64,
+    has_lost_hedge: bool,
     /// The share of the latest calls that were late beside others.
     late_share: f64,
     /// The workers that the service has shown, if one was free at its latest answer. Fewer late calls than that are no queue.
@@ -54,6 +57,7 @@ impl Default for HedgeWait {
             variance: 1.0,
             answers: 0.0,
             patience: FIRST_PATIENCE,
+            has_lost_hedge: false,
             late_share: 0.0,
             workers: 0,
         }
@@ -120,6 +124,9 @@ impl HedgeWait {
         let deviation = (log(took) - self.usual).min(self.spread() * 2.0);
         self.usual += deviation / self.answers;
         self.variance += (2.0 * deviation.min(0.0).powi(2) - self.variance) / self.answers;
+        if !self.has_lost_hedge {
+            self.patience = self.patience.min(LONGEST_FIRST_WAIT.ln() / self.spread());
+        }
     }
 
     /// The change of the patience for a call that `took` so long.
@@ -152,6 +159,7 @@ impl HedgeWait {
         if self.answers == 0.0 {
             return;
         }
+        self.has_lost_hedge = true;
         let when_sent = self.patience.min((log(wait) - self.usual) / self.spread());
         self.patience = self.patience.max(when_sent + self.step(took, LONGER_PER_WASTE));
     }
@@ -174,6 +182,13 @@ mod tests {
         let mut hedges = after_usual_answers();
         (1..=240).for_each(|call| hedges.answered(if call % 12 == 0 { USUAL * 100 } else { USUAL }));
         assert!((USUAL..USUAL * 3).contains(&hedges.wait().unwrap()), "{hedges:?}");
+    }
+
+    #[test]
+    fn times_that_differ_widely_do_not_put_the_first_hedge_off_for_long() {
+        let mut hedges = HedgeWait::default();
+        (0..50).for_each(|call| hedges.answered(if call % 2 == 0 { USUAL * 4 } else { USUAL / 4 }));
+        assert!((USUAL * 4..USUAL * 17).contains(&hedges.wait().unwrap()), "{hedges:?}");
     }
 
     #[test]

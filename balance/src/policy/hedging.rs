@@ -16,7 +16,7 @@ use crate::reset_budget::{ACCEPTED_AFTER, CancelLimits};
 ///   known to be dead or stuck, and tied copies that were withdrawn before their work began.
 ///   With [`HedgeDelay::Adaptive`](crate::policy::HedgeDelay::Adaptive), there is no such count unless you set one. Each hedge that
 ///   does not help makes the next one wait longer.
-/// * **Stepping down.** When the members are three quarters busy,
+/// * **Stepping down.** When the members are three quarters busy, or half of the workers that they have shown are taken,
 ///   [`ReplicationPolicy::All`](crate::policy::ReplicationPolicy::All) becomes hedging. At nine tenths, every call is
 ///   sent once. Only quorums stay as they are. A member reports how busy it is (`wardkeep-load`, or that it
 ///   has no room).
@@ -35,7 +35,8 @@ pub struct HedgingLimits {
     pub(crate) hedge_burst: u32,
     /// The user has set the budget.
     pub(crate) is_budget_fixed: bool,
-    pub(crate) step_down: bool,
+    #[doc(hidden)]
+    pub step_down: bool,
     #[doc(hidden)]
     pub rounds: u32,
     #[doc(hidden)]

@@ -34,7 +34,8 @@ pub enum ReplicationPolicy {
     /// Sends one copy. Another member is tried only if the first cannot be reached or says `UNAVAILABLE`.
     Single,
     /// Sends this many copies at once, or fewer if fewer members are ready. The first success wins. A member
-    /// that cannot be reached or says `UNAVAILABLE` is replaced by another one. 0 counts as 1.
+    /// that cannot be reached or says `UNAVAILABLE` is replaced by another one. 0 counts as 1. If all copies are late, one more is sent
+    /// as a hedge.
     ///
     /// Use it for the lowest latency, if the members can bear the load.
     All(u32),
@@ -99,8 +100,8 @@ pub enum HedgeDelay {
     Percentile(f64),
     /// The time at which the method's usual attempts have been answered, however many slow ones there are. This needs no tuning.
     ///
-    /// A hedge needs a free worker, and leaves another one free. It is sent later after hedges that have not
-    /// helped. A call gets more than two attempts only while more than 3 % of the attempts are
+    /// A hedge needs a free worker, and leaves another one free. It goes to the same member if no other has room. It is sent later
+    /// after hedges that have not helped. A call gets more than two attempts only while more than 3 % of the attempts are
     /// slow. Until 50 attempts are known, the delay is at least [`HedgeDelay::COLD`].
     Adaptive,
 }

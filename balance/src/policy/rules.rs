@@ -67,13 +67,20 @@ pub fn of(
         }
         _ => delay(after),
     };
-    let adaptive = || Rules { is_adaptive: true, ..repeatable };
+    let shares_members = plan.reading != Reading::Headers;
+    let adaptive = || Rules { is_adaptive: true, shares_members, ..repeatable };
     match plan.policy {
         ReplicationPolicy::Single => repeatable,
-        ReplicationPolicy::All(_) if level == LoadLevel::Full => repeatable,
+        ReplicationPolicy::All(_) if level == LoadLevel::Full => match Shape::of(&percentile) {
+            Some(shape) if first > 1 && plan.reading != Reading::Headers => {
+                Rules { delay: Some(shape.delay), targets: first.saturating_add(1), ..adaptive() }
+            }
+            _ => repeatable,
+        },
         ReplicationPolicy::All(_) => {
             let delay = Some(delay(HedgeDelay::Adaptive));
-            Rules { first: 1, targets: first, delay, eager: true, ..adaptive() }
+            let shares_members = shares_members && first > 1;
+            Rules { first: 1, targets: first, delay, eager: true, shares_members, ..adaptive() }
         }
         // A copy of a subscription would stay open beside the first.
         ReplicationPolicy::Hedged { delay: HedgeDelay::Percentile(p), .. }
@@ -94,7 +101,6 @@ pub fn of(
                     most.min(2)
                 },
                 quiet: (is_stream && !is_subscription).then_some(PROMPT),
-                spends_idle_time: is_idle,
                 eager: true,
                 ..adaptive()
             }
@@ -142,8 +148,8 @@ pub struct Rules {
     pub delay: Option<Duration>,
     /// The delay is adaptive, so the call is hedged only while that helps.
     pub is_adaptive: bool,
-    /// The members are idle, so a third or later copy may go to a member that has one already.
-    pub spends_idle_time: bool,
+    /// An adaptive hedge may go to a member that works on the call already, if no other has room.
+    pub shares_members: bool,
     /// For tied copies: replaces `delay` once a node has begun the work.
     pub tied: Option<Duration>,
     /// From this time on, the call is taken for a subscription, and only one copy stays open.
@@ -205,7 +211,7 @@ impl Rules {
             Some(NotHedged::Session)
         } else if self.delay.is_none() || attempts >= self.most {
             Some(NotHedged::Policy)
-        } else if !has_equals {
+        } else if !has_equals && !self.shares_members {
             Some(NotHedged::NoOtherCopy)
         } else {
             None

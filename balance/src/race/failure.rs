@@ -23,6 +23,10 @@ impl<M: Clone + PartialEq> Race<M> {
         self.log.end(attempt, outcome);
         // The request itself may be what breaks the connections, and other calls with them.
         self.no_more_copies |= self.log.broken_connections() > MAX_RESENDS as usize || self.is_fatal();
+        // Attempts that race are hedged if they are late, and not if they have all failed.
+        if self.log.running.is_empty() && !self.moves_on() {
+            self.next = None;
+        }
         if let Some(decision) = self.judge(attempt, outcome) {
             return decision;
         }
@@ -149,7 +153,7 @@ impl<M: Clone + PartialEq> Race<M> {
 
     /// Whether the call goes to another member if one is too busy.
     fn moves_on(&self) -> bool {
-        self.rules.eager || self.rules.delay.is_some()
+        self.rules.eager
     }
 
     /// Whether another member may be asked at once instead of the one that failed.

@@ -1,8 +1,8 @@
 //! Whether a late call gets a hedge, and which member gets it.
 //!
 //! With the adaptive delay, a hedge is due after its method's wait, and needs a free worker. It must leave two more workers free,
-//! or one if the call is very late or its member is in trouble. A node knows its workers better than a client does, so it is told how
-//! many have to be free.
+//! or one if the call is very late or its member is in trouble. The member that has the call already counts, too, but comes last.
+//! A node knows its workers better than a client does, so it is told how many have to be free.
 
 use std::time::Duration;
 
@@ -23,6 +23,8 @@ pub(super) struct Hedges {
     refused: bool,
     /// The adaptive ones, each with the free workers that it needs at its member.
     adaptive: Vec<(u32, usize)>,
+    /// Those of them that went to a member with a running attempt, and not to a further copy of it.
+    shared: Vec<u32>,
     /// The latest of them was paid for as a probe.
     is_probe: bool,
     /// The call has outlasted the adaptive delay.
@@ -44,8 +46,12 @@ impl Hedges {
 }
 
 impl<M: Clone + PartialEq> Race<M> {
-    /// If this attempt is a hedge that needs room: how many workers of its member have to be free.
+    /// If this attempt needs room: how many workers of its member have to be free. For one that races from the start, that is 0: a node
+    /// refuses it only if it knows that it is busy.
     pub fn room_needed(&self, attempt: u32) -> Option<usize> {
+        if self.rules.is_adaptive && (2..=self.width).contains(&(attempt as usize)) {
+            return Some(0);
+        }
         self.hedges.adaptive.iter().find(|(hedge, _)| *hedge == attempt).map(|(_, workers)| *workers)
     }
 
@@ -77,7 +83,12 @@ impl<M: Clone + PartialEq> Race<M> {
             return Err(NotHedged::Busy);
         }
         if !self.rules.is_adaptive || !budget.adapts() {
-            return if is_rescue { Ok(()) } else { self.count_hedge(budget) };
+            return match is_rescue {
+                _ if self.rules.first > 1 => Err(NotHedged::Policy),
+                _ if !self.has_free_equal() => Err(NotHedged::NoOtherCopy),
+                true => Ok(()),
+                false => self.count_hedge(budget),
+            };
         }
 
         let call = self.rules.call;
@@ -102,7 +113,11 @@ impl<M: Clone + PartialEq> Race<M> {
             return Err(NotHedged::NotHelping);
         }
         // A long request must not take a worker at each member. Only hedges that keep winning earn a third attempt.
-        if best == Condition::Healthy && self.log.running.len() > 1 && self.hedges.not_before > delay {
+        let further = self.log.running.len().saturating_sub(self.rules.first);
+        if best == Condition::Healthy
+            && further > 0
+            && (self.rules.first > 1 || self.hedges.not_before > delay)
+        {
             return Err(NotHedged::NotHelping);
         }
         if best == Condition::Healthy && budget.is_service_full(call, now) {
@@ -149,11 +164,29 @@ impl<M: Clone + PartialEq> Race<M> {
         let next = self.log.started as usize;
         let has_room = |member: &M| room(member).free >= needed_at(member);
         let unasked = self.members.iter().enumerate().skip(next);
-        let (index, member) = unasked
-            .filter(|(_, member)| is_equal(member) && (has_room(member) || room(member).is_node))
-            .min_by_key(|(_, member)| (condition(member), !has_room(member)))?;
+        let unasked = unasked.filter(|(_, member)| is_equal(member) && self.has_free_equal());
+        // One such hedge at a time, or a request that hangs everywhere would take all workers.
+        let may_share = self.rules.shares_members
+            && !self.log.running.iter().any(|attempt| self.hedges.shared.contains(attempt));
+        let own = self.log.running.iter().map(|attempt| self.member(*attempt));
+        let own = own.filter(|member| may_share && condition(member) == Condition::Healthy);
+
+        let unasked = unasked.map(|(place, member)| (Some(place), member));
+        let (place, member) = unasked
+            .chain(own.map(|member| (None, member)))
+            .filter(|(_, member)| has_room(member) || room(member).is_node)
+            .min_by_key(|(place, member)| (place.is_none(), condition(member), !has_room(member)))?;
         let needed = needed_at(member);
-        self.members.swap(next, index);
+        match place {
+            Some(place) => self.members.swap(next, place),
+            // With `--observe`, it is not sent.
+            None if self.rules.observes => {}
+            None => {
+                self.members.insert(next, member.clone());
+                self.equals += 1;
+                self.hedges.shared.push(next as u32 + 1);
+            }
+        }
         Some(needed)
     }
 
@@ -164,7 +197,9 @@ impl<M: Clone + PartialEq> Race<M> {
         }
         self.log.running.retain(|other| *other != attempt);
         self.hedges.adaptive.retain(|(hedge, _)| *hedge != attempt);
-        self.release(&[attempt]);
+        if !self.hedges.shared.contains(&attempt) {
+            self.release(&[attempt]);
+        }
         self.hedges.withhold(NotHedged::NoRoom);
 
         if !self.log.running.is_empty() {

@@ -86,6 +86,8 @@ pub struct Race<M> {
     /// Number of members that may get copies, because they are alike. The others are only asked when an
     /// attempt has failed.
     equals: usize,
+    /// The attempts that have started with the call.
+    width: usize,
     log: AttemptLog,
     /// When the next copy or the next round is due.
     next: Option<Duration>,
@@ -120,6 +122,7 @@ impl<M: Clone + PartialEq> Race<M> {
             equals: equals.min(rules.targets).clamp(1, members.len().max(1)),
             rules,
             members,
+            width: 0,
             log: AttemptLog::default(),
             next: None,
             no_more_copies: false,
@@ -135,7 +138,8 @@ impl<M: Clone + PartialEq> Race<M> {
     pub fn begin(&mut self) -> Decision {
         let width = self.rules.first.min(self.rules.most).min(self.equals);
         self.would_have.hedged = self.rules.observes && self.rules.repeatable && width > 1;
-        match self.start(self.at_once(width)) {
+        self.width = self.start(self.at_once(width));
+        match self.width {
             0 => Decision::GiveUp,
             n => {
                 self.next = self.rules.delay;
@@ -233,10 +237,6 @@ impl<M: Clone + PartialEq> Race<M> {
             return if allowed { self.begin_round() } else { self.conclude() };
         }
         if allowed && self.start(1) == 1 {
-            if self.rules.spends_idle_time && self.free() == 0 && self.log.counted() < self.rules.most {
-                self.equals += 1;
-                self.release(&[self.log.running[0]]);
-            }
             return Decision::Start(1);
         }
         if self.rules.is_adaptive && self.next.is_some() {
@@ -320,14 +320,17 @@ impl<M: Clone + PartialEq> Race<M> {
 
     /// Whether another copy may be sent.
     fn may_copy(&self) -> bool {
-        let asked = self.log.started as usize;
-        let equal = self.log.running.is_empty() || asked < self.equals || self.log.withdrawn() > 0;
         self.rules.repeatable
             && !self.no_more_copies
             && self.has_allowance()
-            && self.free() > 0
             && self.log.counted() < self.rules.most
-            && equal
+            && (self.has_free_equal() || self.rules.shares_members && !self.log.running.is_empty())
+    }
+
+    /// Whether a member that has no attempt may get a copy.
+    fn has_free_equal(&self) -> bool {
+        let asked = self.log.started as usize;
+        self.free() > 0 && (self.log.running.is_empty() || asked < self.equals || self.log.withdrawn() > 0)
     }
 
     /// Number of members that may be asked: those not asked yet, and those that may be asked again.

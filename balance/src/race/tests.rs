@@ -450,6 +450,34 @@ fn only_a_very_late_call_gets_the_last_free_worker_but_one() {
     assert_eq!(late_call(Condition::Healthy, 3, &mut usually(30)).0, Start(1));
 }
 
+/// Looks three times at a call that hangs. Its members have so many `free` workers. Returns the members of its attempts.
+fn attempts_of_hanging_call(rules: Rules, free: &[usize]) -> Vec<usize> {
+    let mut budget = usually(1);
+    (0..3).for_each(|_| budget.hedges_of(rules.call).shorten());
+    let mut race = race(Rules { is_adaptive: true, shares_members: true, ..rules }, free.len());
+    race.begin();
+    let room = |member: &usize| Room { free: free[*member], ..Room::default() };
+    for steps in [200, 400, 800] {
+        race.step(STEP * steps, Event::Due, &mut budget, &Stats::default(), |_| Condition::Healthy, room);
+    }
+    race.log.running.iter().map(|attempt| *race.member(*attempt)).collect()
+}
+
+#[test]
+fn one_hedge_goes_to_the_same_member_if_no_other_has_room() {
+    assert_eq!(attempts_of_hanging_call(hedged(2), &[8, 8]), [0, 1]);
+    assert_eq!(attempts_of_hanging_call(hedged(2), &[8, 0]), [0, 0]);
+    assert_eq!(attempts_of_hanging_call(hedged(4), &[8]), [0, 0]);
+    assert_eq!(attempts_of_hanging_call(hedged(4), &[1]), [0], "no worker would stay free");
+}
+
+#[test]
+fn attempts_that_race_get_one_hedge_if_all_are_late() {
+    let racing = Rules { delay: Some(STEP), ..all(2) };
+    assert_eq!(attempts_of_hanging_call(racing, &[8; 5]), [0, 1, 2]);
+    assert_eq!(attempts_of_hanging_call(racing, &[0; 5]), [0, 1]);
+}
+
 #[test]
 fn a_probe_that_finds_no_room_is_not_spent() {
     let call = hedged(2).call;

@@ -126,7 +126,7 @@ impl Pilot {
         let members = self.members.len();
         self.members.iter_mut().for_each(|it| it.considered(members));
         let looks = Vec::from_iter(self.members.iter().map(|it| it.look(asking)));
-        let candidates: Vec<Candidate<'_>> = (looks.iter().zip(costs(&looks, now, self.turn)))
+        let candidates: Vec<Candidate<'_>> = (looks.iter().zip(costs(&looks, now, self.turn, 0)))
             .map(|(look, cost)| Candidate { labels: &self.labels, class: look.class, cost })
             .collect();
         let Choice { order, equals } = choose(&candidates, self.turn);

@@ -163,6 +163,7 @@ pub(super) struct CallInProgress {
     /// It is known to be a stream, so it may never end.
     pub(super) streams: bool,
     pub(super) is_job: bool,
+    pub(super) is_hedge: bool,
     /// If it may be repeated: the ID of its request, and the number of the attempt.
     pub(super) request: Option<(Uuid, u32)>,
     pub(super) affinity: Option<Affinity>,

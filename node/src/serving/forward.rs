@@ -203,6 +203,7 @@ impl Forwarding {
             sent: self.copies.at(now),
             streams: self.streams,
             is_job: self.is_job,
+            is_hedge: self.context.options().room_needed > Some(0),
             request: if self.may_repeat { request.map(|it| (it.request_id, it.attempt)) } else { None },
             affinity: self.affinity,
             is_overtaken: false,

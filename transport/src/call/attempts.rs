@@ -158,7 +158,8 @@ impl RunningAttempts {
         let has_equals = self.has_equals();
         let keeps_allowance = self.call.rules.keeps_allowance(has_equals, self.call.rules.most == 1);
         self.start(self.targets.first().clone(), false, None, keeps_allowance, now);
-        let delay = if has_equals && self.call.rules.most > 1 { self.call.rules.first_delay() } else { None };
+        let may_hedge = has_equals || self.call.rules.shares_members;
+        let delay = if may_hedge && self.call.rules.most > 1 { self.call.rules.first_delay() } else { None };
         let late_at = delay.map(|delay| self.call.started + delay);
 
         let news = tokio::select! {
@@ -239,7 +240,7 @@ impl RunningAttempts {
             AttemptReason::First
         } else if is_alone || is_after_failure {
             AttemptReason::Retry
-        } else if self.call.rules.delay.is_some() {
+        } else if self.call.rules.delay.is_some() && number as usize > self.call.rules.first {
             AttemptReason::Hedge
         } else {
             AttemptReason::Parallel

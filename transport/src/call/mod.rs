@@ -135,6 +135,10 @@ pub fn call(
             observes: settings.observes,
             ..rules::of(plan, level, settings.fatal, percentile)
         };
+        rules.shares_members &= targets.may_share_member();
+        if rules.equal == 1 && settings.hedging_limits.step_down {
+            rules.first = targets.room_to_race(rules.first);
+        }
         if has_allowance && settings.shares_allowance && rules.equal == 1 && rules.retry.is_none() {
             rules.most = 1;
         }

@@ -49,7 +49,23 @@ impl RunningAttempt {
             Some(channel) => Box::pin(self.send_over(channel.clone(), request))
                 .await?
                 .map_err(|error| self.without_reply(&error)),
+            None if self.call.rules.session.is_some() && self.link.is_node() => {
+                Box::pin(self.send_for_session(request)).await
+            }
             None => self.send_on_connection(request).await,
+        }
+    }
+
+    /// A session gets no hedge. So a request that changes nothing leaves a dead node by itself, as the session's next request would.
+    async fn send_for_session(
+        &self,
+        request: impl FnOnce() -> Request<Body>,
+    ) -> Result<Response<Body>, AttemptOutcome> {
+        let may_leave = self.call.rules.repeatable && !self.call.rules.is_sequential;
+        tokio::select! {
+            biased;
+            reply = self.send_on_connection(request) => reply,
+            error = self.link.until_dead(), if may_leave => Err(lost(&self.link.peer, &error)),
         }
     }
 

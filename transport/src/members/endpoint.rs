@@ -21,7 +21,7 @@ use uuid::Uuid;
 use wardkeep_balance::{
     Cost, Stats,
     endpoint::{Condition, MemberHealth, Room, Sample},
-    load::{Departure, Occupancy},
+    load::{Departure, Occupancy, Places},
     policy::HedgingLimits,
 };
 use wardkeep_proto::{
@@ -40,6 +40,9 @@ use crate::{
         endpoint::{Pings, address},
     },
 };
+
+/// The time that a member has to show that the directory is wrong about its death.
+const HANDSHAKE_WITHIN: Duration = Duration::from_millis(500);
 
 /// What all endpoints of a channel share.
 #[derive(Clone)]
@@ -216,6 +219,19 @@ impl Endpoint {
         }))
     }
 
+    /// Completes once the directory has given the member up, and it takes no new connection. One that only drains takes them.
+    pub(crate) async fn until_dead(&self) -> ConnectError {
+        let mut suspicions = self.channel_shared.suspicions.subscribe();
+        loop {
+            let is_given_up = self.health.lock().reported == Condition::Unhealthy;
+            if is_given_up && tokio::time::timeout(HANDSHAKE_WITHIN, self.is_alive()).await != Ok(true) {
+                return ConnectError("it is listed as dead, and takes no new connection".into());
+            }
+            // `self` has the sender.
+            _ = suspicions.changed().await;
+        }
+    }
+
     /// How long a channel of the user may take to start sending before another member is asked.
     pub(crate) fn send_timeout(&self) -> Duration {
         // It opens connections itself. This is a little longer, so that its own error comes first.
@@ -318,6 +334,11 @@ impl Endpoint {
             free: self.health.lock().room(self.channel_shared.since_created(now)),
             is_node: self.is_node(),
         }
+    }
+
+    /// `None` unless it has a limit.
+    pub(crate) fn places(&self) -> Option<Places> {
+        self.health.lock().occupancy.places(self.channel_shared.since_created(Instant::now()))
     }
 
     /// Runs beside an attempt. If that has taken the member's last known worker, a check looks for another.

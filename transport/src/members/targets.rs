@@ -8,6 +8,7 @@ use wardkeep_balance::{
         Candidate, Choice, Class, Condition, EndpointSnapshot, PickContext, affinity, choose, costs, pick,
         utilisation,
     },
+    load::Places,
     policy::ReplicationPolicy,
 };
 use wardkeep_proto::affinity::Affinity;
@@ -37,6 +38,15 @@ struct Compared {
     peer: usize,
     class: Class,
     cost: f64,
+    /// The call would wait for one of its workers.
+    is_full: bool,
+}
+
+impl Compared {
+    /// For a call that does not choose by cost.
+    fn by_class(peer: usize, class: Class) -> Self {
+        Self { peer, class, cost: 1.0, is_full: false }
+    }
 }
 
 pub(crate) struct CallTargets {
@@ -69,7 +79,7 @@ impl CallTargets {
 
         let (compared, utilisation) = if let [only] = &view.peers[..] {
             let load = only.link.health.lock().utilisation(asking.at);
-            (vec![Compared { peer: 0, class: Class::Good, cost: 1.0 }], load.unwrap_or_default())
+            (vec![Compared::by_class(0, Class::Good)], load.unwrap_or_default())
         } else {
             // Only a few members may have the label that a rule asks for.
             let wanted =
@@ -79,7 +89,7 @@ impl CallTargets {
                 None => sample_in_turn(&view, &eligible.peers, size, asking, turn),
                 Some(affinity) => sample_by_key(&view, &eligible.peers, size, asking, affinity),
             };
-            (compare(&view, sample, &looks, request, turn), utilisation(&looks))
+            (compare(&view, sample, &looks, request, turn, eligible.line.waiting()), utilisation(&looks))
         };
 
         let is_quorum = matches!(policy, ReplicationPolicy::Quorum { equal: 2.., .. });
@@ -107,9 +117,23 @@ impl CallTargets {
         &self.peer(&self.compared[self.first]).link
     }
 
-    /// Whether the member for the first attempt has no free worker, and so no other has one that is well.
+    /// Whether the member for the first attempt has no free worker, and no other is better.
     pub(crate) fn are_full(&self) -> bool {
-        self.compared[self.first].class == Class::Full
+        self.compared[self.first].is_full
+    }
+
+    /// Whether two attempts may run at one member. A hard rule of diversity forbids that.
+    pub(crate) fn may_share_member(&self) -> bool {
+        self.peer(&self.compared[self.first]).labels.hard.is_empty()
+    }
+
+    /// How many of the `wanted` attempts may start at once.
+    pub(crate) fn room_to_race(&self, wanted: usize) -> usize {
+        if wanted == 1 {
+            return 1;
+        }
+        let places = self.compared.iter().map(|it| self.peer(it).link.places());
+        places.sum::<Option<Places>>().map_or(wanted, |places| places.to_race().clamp(1, wanted))
     }
 
     pub(crate) fn line(&self) -> &Line {
@@ -243,23 +267,26 @@ fn compare(
     looks: &[EndpointSnapshot],
     request: PickRequest,
     turn: u64,
+    waiting: usize,
 ) -> Vec<Compared> {
     let at = request.asking.at;
     let sample = sample.into_iter().zip(looks);
     match request.affinity {
         None => {
-            let with_costs = sample.zip(costs(looks, at, turn));
-            with_costs.map(|((peer, look), cost)| Compared { peer, class: look.class, cost }).collect()
+            let with_costs = sample.zip(costs(looks, at, turn, waiting));
+            with_costs
+                .map(|((peer, look), cost)| Compared { peer, class: look.class, cost, is_full: look.is_full })
+                .collect()
         }
         Some(Affinity::Cache(_)) => {
             let with_classes = sample.zip(affinity::classes_for_cache(looks));
-            with_classes.map(|((peer, _), class)| Compared { peer, class, cost: 1.0 }).collect()
+            with_classes.map(|((peer, _), class)| Compared::by_class(peer, class)).collect()
         }
         // Load does not move a session.
         Some(Affinity::Session { .. }) => {
             let keeps_sessions = |peer: usize| view.peers[peer].link.health.lock().keeps_sessions(at);
             let class = |peer| if keeps_sessions(peer) { Class::Good } else { Class::OnProbation };
-            sample.map(|(peer, _)| Compared { peer, class: class(peer), cost: 1.0 }).collect()
+            sample.map(|(peer, _)| Compared::by_class(peer, class(peer))).collect()
         }
     }
 }

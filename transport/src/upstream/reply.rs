@@ -36,6 +36,9 @@ const HELD_FOR: Duration = Duration::from_millis(250);
 /// The same for a reply without a length, which may be a stream.
 const STREAM_HELD_FOR: Duration = Duration::from_millis(20);
 
+/// The reply to a safe request wins with the first byte of its body, so a server that stalls after its headers can be hedged. After
+/// this time it wins with the headers, which a long poll may need.
+const FIRST_BYTE_WITHIN: Duration = Duration::from_secs(1);
 /// Chunks that have arrived together are joined until they have this size. Each frame costs a write, and a TLS record has as much.
 const GATHERED_BYTES: usize = 16 << 10;
 
@@ -65,7 +68,7 @@ pub(super) async fn read(
             stays_open,
             has_ended: false,
         };
-        let body = hold_back(body, head.is_subscription).await?;
+        let body = hold_back(body, head.is_subscription, request.is_safe).await?;
         head.has_arrived = body.has_arrived();
         if body.is_whole() {
             Body::new(Full::new(body.data))
@@ -97,15 +100,19 @@ fn mend_head(HttpReply { status, headers, .. }: &mut HttpReply) -> Result<bool, 
 }
 
 /// Waits a moment for a short body to be complete.
-async fn hold_back(body: Download, is_events: bool) -> Result<Begun<Download>, Failure> {
+async fn hold_back(body: Download, is_events: bool, is_safe: bool) -> Result<Begun<Download>, Failure> {
     let patience = match body.body.size_hint().exact() {
         _ if is_events => None,
         Some(length) => (length <= MAX_HELD_BYTES as u64).then_some(HELD_FOR),
         None => Some(STREAM_HELD_FOR),
     };
     let mut body = Begun::new(body);
+    let closed = |error| Failure::Closed(Some(error));
+    if is_safe && !is_events {
+        body.fill(1, FIRST_BYTE_WITHIN).await.map_err(closed)?;
+    }
     if let Some(patience) = patience {
-        body.fill(MAX_HELD_BYTES, patience).await.map_err(|error| Failure::Closed(Some(error)))?;
+        body.fill(MAX_HELD_BYTES, patience).await.map_err(closed)?;
     }
     Ok(body)
 }

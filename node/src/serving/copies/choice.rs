@@ -4,7 +4,10 @@ use std::{hash::Hasher as _, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 use uuid::Uuid;
-use wardkeep_balance::endpoint::{PickContext, Standing, costs, pick};
+use wardkeep_balance::{
+    endpoint::{PickContext, Standing, costs, pick},
+    load::Places,
+};
 use wardkeep_process::{ProcessStats, state_dir::hasher};
 use wardkeep_proto::{
     affinity::{Affinity, is_crowded},
@@ -52,8 +55,12 @@ struct Choosing<'a> {
     now: Now,
     /// The number of the call.
     turn: usize,
+    /// The calls in the line of all copies.
+    waiting: usize,
     /// The request of which the call is a further attempt.
     repeats: Option<Uuid>,
+    /// It has been admitted for a free worker, which may be one of the copy that has its request.
+    is_hedge: bool,
 }
 
 impl Choosing<'_> {
@@ -97,10 +104,12 @@ impl Choosing<'_> {
             state.routing.set_silent(at, state.health.is_silent());
             state.routing.considered(copies.len());
             let look = state.routing.look(asking);
-            ((state.offers(&call.method), state.is_withheld, self.condition(state), look.class), look)
+            let lacks_room = self.is_hedge && state.room(self.now) == 0;
+            let offers = state.offers(&call.method);
+            ((offers, state.is_withheld, lacks_room, self.condition(state), look.class), look)
         };
         let (ranks, looks): (Vec<_>, Vec<_>) = copies.iter().map(look).unzip();
-        let costs = Vec::from_iter(costs(&looks, at, self.turn as u64));
+        let costs = Vec::from_iter(costs(&looks, at, self.turn as u64, self.waiting));
         pick::best(ranks.iter().zip(costs.iter().copied())).map(|place| copies[place])
     }
 
@@ -231,15 +240,22 @@ impl Copies {
         Now { instant: self.origin.0 + elapsed, elapsed }
     }
 
-    /// Whether a hedge finds a free worker at another copy than its request's, and so many `workers` are free in all.
+    /// Whether so many `workers` are free for a hedge. 0 stands for an attempt that races from the start of its request.
     pub(crate) fn have_room_for_hedge(&self, request: Uuid, workers: usize) -> bool {
         let now = self.moment(self.now());
         let ready = self.ready.borrow().clone().unwrap_or_default();
+        if self.line.waiting() > 0 {
+            return false;
+        }
+        if workers == 0 {
+            let places = ready.iter().map(|it| it.state().routing.occupancy.places(now.elapsed));
+            return places.sum::<Option<Places>>().is_none_or(|places| places.to_race() > 0);
+        }
         let (own, others): (Vec<_>, Vec<_>) = ready.iter().partition(|it| it.state().works_on(request));
         let free = |copies: &[&Arc<Endpoint>]| copies.iter().map(|it| it.state().room(now)).sum::<usize>();
         // A call that tests a copy would otherwise have had that worker.
         let is_test = own.iter().any(|endpoint| endpoint.state().is_tested_by(request));
-        if free(&others) > 0 && (is_test || free(&others) + free(&own) >= workers) {
+        if is_test && free(&others) > 0 || free(&others) + free(&own) >= workers {
             return true;
         }
         !own.is_empty() && !others.is_empty() && own.iter().all(|endpoint| endpoint.is_stopped())
@@ -295,7 +311,9 @@ impl Copies {
             ready,
             now,
             turn: *turn,
+            waiting: self.line.waiting(),
             repeats: call.request.filter(|(_, attempt)| *attempt > 1).map(|(request, _)| request),
+            is_hedge: call.is_hedge,
         };
         let are_all_busy = !ready.iter().any(|endpoint| endpoint.state().has_free_worker(now));
         *turn = turn.wrapping_add(1);

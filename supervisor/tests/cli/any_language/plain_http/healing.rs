@@ -42,7 +42,6 @@ async fn safe_requests_are_hedged_and_repeated_and_others_are_sent_once() {
             let pids = [web.ok("POST /pid").await, web.ok("POST /pid").await];
             pids.iter().all(|pid| copies.contains(pid) && *pid != dead)
         } {}
-        // The new copy gets calls a moment before the proxy hears of it. Until then, the reason is `no_other_copy`.
         while !folder.run("requests --route /pid -n 1 -o json").await.1.contains("not_late") {
             web.ok("GET /pid").await;
         }
@@ -63,6 +62,35 @@ async fn safe_requests_are_hedged_and_repeated_and_others_are_sent_once() {
         let id = failed.head.lines().find_map(|line| line.strip_prefix("wardkeep-error-id: ")).unwrap();
         let (_, shown) = folder.shows(&format!("error show {id}"), "POST /break was answered with 500").await;
         assert!(!shown.contains("secret"), "{shown}");
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn an_only_copy_gets_a_hedge_also_after_it_has_sent_its_headers() {
+    with_folder(async |folder| {
+        let (_up, web) =
+            folder.up_web(&format!("--protocol http --workers 8 -- {} -B web.py", folder.python), 1).await;
+        assert_eq!(web.ok("GET /race?race").await, "won");
+
+        // A hedge has a second for that, which a busy machine may miss.
+        while !web.ok("GET /stall?stall").await.contains("won") {
+            _ = fs::remove_file(folder.site.path("stall"));
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn with_policy_all_safe_requests_start_at_two_copies_and_others_at_one() {
+    with_folder(async |folder| {
+        let flags = "--protocol http --copies 2 --workers 8 --policy all";
+        let (_up, web) = folder.up_web(&format!("{flags} -- {} -B web.py", folder.python), 2).await;
+        while !folder.run("requests --route /pid -n 1 -o json").await.1.contains("parallel") {
+            web.ok("GET /pid").await;
+        }
+        web.ok("POST /note?post").await;
+        assert_eq!(folder.site.lines("post").len(), 1);
     })
     .await;
 }

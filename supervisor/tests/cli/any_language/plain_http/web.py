@@ -122,6 +122,14 @@ class Handler(BaseHTTPRequestHandler):
         select.select([self.connection], [], [])
         pathlib.Path(file).write_text("cancelled")
 
+    def on_stall(self, file):
+        """The same, after the headers."""
+        self.head(200, [("Transfer-Encoding", "chunked")])
+        body = b"won" if self.is_hedge(file) else b"alone"
+        if body == b"alone" and self.gets_hedge(file):
+            select.select([self.connection], [], [])
+        self.wfile.write(b"%x\r\n%s\r\n0\r\n\r\n" % (len(body), body))
+
     def is_hedge(self, file):
         try:
             pathlib.Path(file).touch(exist_ok=False)
