@@ -54,7 +54,7 @@ pub async fn look_for_worker(server: &impl Server) -> ! {
         if server.with_occupancy(|it| it.begin_check(sent)) {
             let asked = server.clone();
             server.spawn(Box::pin(async move {
-                let is_answered = is_answered(&asked).await;
+                let is_answered = is_answered(|| asked.ask()).await;
                 asked.with_occupancy(|it| it.end_check(sent, is_answered));
                 asked.worker_freed().notify_waiters();
             }));
@@ -82,10 +82,10 @@ pub fn end_request(server: &impl Server, sent: Duration, departure: Departure) {
 }
 
 /// Whether checks are answered promptly. If so, the requests that are still open when this returns have not held them up.
-async fn is_answered(server: &impl Server) -> bool {
+async fn is_answered<F: Future<Output = bool>>(ask: impl Fn() -> F) -> bool {
     for _ in 0..CHECKS_IN_A_ROW {
         let sent = Instant::now();
-        if timeout(TIMEOUT, server.ask()).await != Ok(true) || sent.elapsed() > PROMPT {
+        if timeout(TIMEOUT, ask()).await != Ok(true) || sent.elapsed() > PROMPT {
             return false;
         }
         sleep(sent.elapsed().max(MARGIN)).await;
@@ -121,7 +121,7 @@ mod tests {
     async fn one_check_that_overtakes_a_request_shows_no_worker() {
         for (prompt_checks, shows_worker) in [(1, false), (2, true)] {
             let checks = Cell::new(0);
-            let check = async || {
+            let check = || async {
                 checks.set(checks.get() + 1);
                 if checks.get() > prompt_checks {
                     sleep(PROMPT * 3).await;

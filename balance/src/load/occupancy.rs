@@ -318,7 +318,7 @@ mod tests {
         let requests = requests.map(|times| times.map(Duration::from_micros));
         let mut server = Occupancy::default();
         requests.iter().for_each(|[sent, _]| server.begin(*sent));
-        requests.iter().for_each(|[sent, end]| server.end(*end, *sent, Departure::Answered));
+        requests.iter().for_each(|[sent, end]| _ = server.end(*end, *sent, Departure::Answered));
         server.free(MS * 100)
     }
 

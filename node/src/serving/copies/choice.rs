@@ -78,9 +78,9 @@ impl Choosing<'_> {
     fn best(&self, call: &CallInProgress, tried: &[u64]) -> Option<&Arc<Endpoint>> {
         // Equally good ones take turns.
         let (last, first) = self.ready.split_at(self.turn.checked_rem(self.ready.len())?);
-        let untried = first.iter().chain(last).filter(|endpoint| !tried.contains(&endpoint.number));
+        let mut untried = first.iter().chain(last).filter(|endpoint| !tried.contains(&endpoint.number));
         match call.affinity {
-            _ if self.ready.len() == 1 => untried.last(),
+            _ if self.ready.len() == 1 => untried.next(),
             None => self.cheapest(call, &Vec::from_iter(untried)),
             Some(Affinity::Cache(key)) => {
                 let all = self.ready.iter().map(|endpoint| endpoint.state().calls.len()).sum();
