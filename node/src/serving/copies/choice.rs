@@ -145,8 +145,9 @@ impl State {
         self.attempt_of(request).is_some()
     }
 
-    fn is_tested_by(&self, request: Uuid) -> bool {
-        self.attempt_of(request).is_some_and(|call| self.tests.latest == Some(call.sent))
+    fn is_tested_by(&self, request: Uuid, now: Now) -> bool {
+        let is_on_probation = self.routing.standing(now.elapsed) != Standing::Good;
+        self.attempt_of(request).is_some_and(|call| is_on_probation || self.tests.latest == Some(call.sent))
     }
 
     fn has_had(&self, request: Uuid) -> bool {
@@ -254,7 +255,7 @@ impl Copies {
         let (own, others): (Vec<_>, Vec<_>) = ready.iter().partition(|it| it.state().works_on(request));
         let free = |copies: &[&Arc<Endpoint>]| copies.iter().map(|it| it.state().room(now)).sum::<usize>();
         // A call that tests a copy would otherwise have had that worker.
-        let is_test = own.iter().any(|endpoint| endpoint.state().is_tested_by(request));
+        let is_test = own.iter().any(|endpoint| endpoint.state().is_tested_by(request, now));
         if is_test && free(&others) > 0 || free(&others) + free(&own) >= workers {
             return true;
         }
