@@ -87,7 +87,8 @@ impl HedgeWait {
 
     /// The time from which a call gets a hedge. `None` before the first answer.
     pub(crate) fn wait(&self) -> Option<Duration> {
-        self.time_at(self.patience.max(LEAST_PATIENCE))
+        let most = if self.has_lost_hedge { f64::MAX } else { LONGEST_FIRST_WAIT.ln() / self.spread() };
+        self.time_at(self.patience.clamp(LEAST_PATIENCE, most))
     }
 
     /// The wait of one call, whose `jitter` is from 0 to 1.
@@ -124,9 +125,6 @@ impl HedgeWait {
         let deviation = (log(took) - self.usual).min(self.spread() * 2.0);
         self.usual += deviation / self.answers;
         self.variance += (2.0 * deviation.min(0.0).powi(2) - self.variance) / self.answers;
-        if !self.has_lost_hedge {
-            self.patience = self.patience.min(LONGEST_FIRST_WAIT.ln() / self.spread());
-        }
     }
 
     /// The change of the patience for a call that `took` so long.

@@ -1,7 +1,7 @@
 //! Whether a late call gets a hedge, and which member gets it.
 //!
 //! With the adaptive delay, a hedge is due after its method's wait, and needs a free worker. It must leave two more workers free,
-//! or one if the call is very late or its member is in trouble. The member that has the call already counts, too, but comes last.
+//! or one if the call is very late or its member is in trouble. If no other member is left, it goes to one that has the call already.
 //! A node knows its workers better than a client does, so it is told how many have to be free.
 
 use std::time::Duration;
@@ -167,6 +167,7 @@ impl<M: Clone + PartialEq> Race<M> {
         let unasked = unasked.filter(|(_, member)| is_equal(member) && self.has_free_equal());
         // One such hedge at a time, or a request that hangs everywhere would take all workers.
         let may_share = self.rules.shares_members
+            && !self.has_free_equal()
             && !self.log.running.iter().any(|attempt| self.hedges.shared.contains(attempt));
         let own = self.log.running.iter().map(|attempt| self.member(*attempt));
         let own = own.filter(|member| may_share && condition(member) == Condition::Healthy);
@@ -175,7 +176,7 @@ impl<M: Clone + PartialEq> Race<M> {
         let (place, member) = unasked
             .chain(own.map(|member| (None, member)))
             .filter(|(_, member)| has_room(member) || room(member).is_node)
-            .min_by_key(|(place, member)| (place.is_none(), condition(member), !has_room(member)))?;
+            .min_by_key(|(_, member)| (condition(member), !has_room(member)))?;
         let needed = needed_at(member);
         match place {
             Some(place) => self.members.swap(next, place),

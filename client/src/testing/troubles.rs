@@ -163,6 +163,7 @@ fn many_clients_that_begin_with_too_many_copies_lose_no_call() {
 #[test]
 fn all_keeps_its_copies_at_idle_servers_whose_latencies_differ() {
     for trouble in [Trouble::Wide, Trouble::TwoMethods, Trouble::Pauses] {
-        assert_eq!(play(trouble, ALL).attempts, 2.0, "{trouble:?}");
+        // The late calls get a hedge.
+        assert!((2.0..2.1).contains(&play(trouble, ALL).attempts), "{trouble:?}");
     }
 }
