@@ -157,7 +157,8 @@ impl HedgeWait {
         if self.answers == 0.0 {
             return;
         }
-        self.has_lost_hedge = true;
+        // The first few answers may all be quick ones.
+        self.has_lost_hedge |= self.answers > LATEST_CALLS;
         let when_sent = self.patience.min((log(wait) - self.usual) / self.spread());
         self.patience = self.patience.max(when_sent + self.step(took, LONGER_PER_WASTE));
     }

@@ -100,7 +100,7 @@ pub enum HedgeDelay {
     Percentile(f64),
     /// The time at which the method's usual attempts have been answered, however many slow ones there are. This needs no tuning.
     ///
-    /// A hedge needs a free worker, and leaves another one free. It goes to the same member if no other is left. It is sent later
+    /// A hedge needs a free worker, and leaves another one free. If no other has room, a very late call gets it at the same member. It is sent later
     /// after hedges that have not helped. A call gets more than two attempts only while more than 3 % of the attempts are
     /// slow. Until 50 attempts are known, the delay is at least [`HedgeDelay::COLD`].
     Adaptive,

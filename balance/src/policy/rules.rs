@@ -148,7 +148,7 @@ pub struct Rules {
     pub delay: Option<Duration>,
     /// The delay is adaptive, so the call is hedged only while that helps.
     pub is_adaptive: bool,
-    /// An adaptive hedge may go to a member that works on the call already, if no other is left.
+    /// The adaptive hedge of a very late call may go to a member that works on it already, if no other has room.
     pub shares_members: bool,
     /// For tied copies: replaces `delay` once a node has begun the work.
     pub tied: Option<Duration>,

@@ -1,7 +1,7 @@
 //! Whether a late call gets a hedge, and which member gets it.
 //!
 //! With the adaptive delay, a hedge is due after its method's wait, and needs a free worker. It must leave two more workers free,
-//! or one if the call is very late or its member is in trouble. If no other member is left, it goes to one that has the call already.
+//! or one if the call is very late or its member is in trouble. A very late call may also get one at the member that has it already.
 //! A node knows its workers better than a client does, so it is told how many have to be free.
 
 use std::time::Duration;
@@ -127,7 +127,9 @@ impl<M: Clone + PartialEq> Race<M> {
         let is_early =
             best == Condition::Healthy && Some(now) < budget.hedges_of(call).wait_for_scarce_room();
         let spare = if is_early { 2 } else { 1 };
-        let Some(needed) = self.choose_member_with_room(spare, condition, room) else {
+        // Its own member may be what is slow, so the others first get as much time again to have room.
+        let may_share = !is_early && (!self.has_free_equal() || now >= self.hedges.not_before * 2);
+        let Some(needed) = self.choose_member_with_room(spare, may_share, condition, room) else {
             self.hedges.is_urgent = best == Condition::Suspected;
             return Err(NotHedged::NoRoom);
         };
@@ -144,6 +146,7 @@ impl<M: Clone + PartialEq> Race<M> {
     fn choose_member_with_room(
         &mut self,
         spare: usize,
+        may_share: bool,
         condition: impl Fn(&M) -> Condition,
         room: impl Fn(&M) -> Room,
     ) -> Option<usize> {
@@ -166,8 +169,8 @@ impl<M: Clone + PartialEq> Race<M> {
         let unasked = self.members.iter().enumerate().skip(next);
         let unasked = unasked.filter(|(_, member)| is_equal(member) && self.has_free_equal());
         // One such hedge at a time, or a request that hangs everywhere would take all workers.
-        let may_share = self.rules.shares_members
-            && !self.has_free_equal()
+        let may_share = may_share
+            && self.rules.shares_members
             && !self.log.running.iter().any(|attempt| self.hedges.shared.contains(attempt));
         let own = self.log.running.iter().map(|attempt| self.member(*attempt));
         let own = own.filter(|member| may_share && condition(member) == Condition::Healthy);
@@ -176,7 +179,7 @@ impl<M: Clone + PartialEq> Race<M> {
         let (place, member) = unasked
             .chain(own.map(|member| (None, member)))
             .filter(|(_, member)| has_room(member) || room(member).is_node)
-            .min_by_key(|(_, member)| (condition(member), !has_room(member)))?;
+            .min_by_key(|(place, member)| (place.is_none(), condition(member), !has_room(member)))?;
         let needed = needed_at(member);
         match place {
             Some(place) => self.members.swap(next, place),

@@ -464,9 +464,9 @@ fn attempts_of_hanging_call(rules: Rules, free: &[usize]) -> Vec<usize> {
 }
 
 #[test]
-fn one_hedge_goes_to_the_same_member_if_no_other_is_left() {
+fn one_hedge_goes_to_the_same_member_if_no_other_has_room() {
     assert_eq!(attempts_of_hanging_call(hedged(2), &[8, 8]), [0, 1]);
-    assert_eq!(attempts_of_hanging_call(hedged(2), &[8, 0]), [0]);
+    assert_eq!(attempts_of_hanging_call(hedged(2), &[8, 0]), [0, 0]);
     assert_eq!(attempts_of_hanging_call(hedged(4), &[8]), [0, 0]);
     assert_eq!(attempts_of_hanging_call(hedged(4), &[1]), [0], "no worker would stay free");
 }

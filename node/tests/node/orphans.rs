@@ -283,6 +283,7 @@ async fn a_node_that_is_pid_1_of_a_namespace_leaves_no_process_behind() {
     if !unshare().arg("true").status().await.is_ok_and(|status| status.success()) {
         return wardkeep_kit::skip("PID namespaces need root and unshare");
     }
+    build_examples();
     within_time(LONGER, async {
         let dir = tempfile::tempdir().unwrap();
         let mut command = unshare();
