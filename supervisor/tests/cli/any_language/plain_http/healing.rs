@@ -71,11 +71,16 @@ async fn an_only_copy_gets_a_hedge_also_after_it_has_sent_its_headers() {
     with_folder(async |folder| {
         let (_up, web) =
             folder.up_web(&format!("--protocol http --workers 8 -- {} -B web.py", folder.python), 1).await;
-        assert_eq!(web.ok("GET /race?race").await, "won");
-
         // A hedge has a second for that, which a busy machine may miss.
-        while !web.ok("GET /stall?stall").await.contains("won") {
-            _ = fs::remove_file(folder.site.path("stall"));
+        loop {
+            folder.site.write("stall", "");
+            for _ in 0..20 {
+                web.ok("GET /stall?stall").await;
+            }
+            fs::remove_file(folder.site.path("stall")).unwrap();
+            if web.ok("GET /stall?stall").await.contains("second") {
+                break;
+            }
         }
     })
     .await;

@@ -123,11 +123,11 @@ class Handler(BaseHTTPRequestHandler):
         pathlib.Path(file).write_text("cancelled")
 
     def on_stall(self, file):
-        """The same, after the headers."""
+        """The first request hangs after its headers."""
         self.head(200, [("Transfer-Encoding", "chunked")])
-        body = b"won" if self.is_hedge(file) else b"alone"
-        if body == b"alone" and self.gets_hedge(file):
-            select.select([self.connection], [], [])
+        body = b"second" if self.is_hedge(file) else b"first"
+        if body == b"first":
+            select.select([self.connection], [], [], 3)
         self.wfile.write(b"%x\r\n%s\r\n0\r\n\r\n" % (len(body), body))
 
     def is_hedge(self, file):
