@@ -17,7 +17,7 @@
 //! | state | class | it begins | it ends |
 //! |---|---|---|---|
 //! | good | `Good` | | |
-//! | full | `Full` | when it has a limit, and all its workers are busy | with the end of a call |
+//! | full | `Good`, at the cost of its queue | when it has a limit, and all its workers are busy | with the end of a call |
 //! | stale | `Probe` | after 5 s without a call, or sooner if it is passed over as slow ([`Recheck`]) | with the next call, which forgets its latency |
 //! | suspected | `Suspected` | when the directory says so, or it answers no health check and is idle or takes no new connection | the same |
 //! | on probation | `OnProbation` | after three failures in a row, or a failed connection | after a pause |

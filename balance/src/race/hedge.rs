@@ -2,7 +2,7 @@
 //!
 //! With the adaptive delay, a hedge is due after its method's wait, and needs a free worker. It must leave two more workers free,
 //! or one if the call is very late or its member is in trouble. A very late call may also get one at the member that has it already.
-//! A node knows its workers better than a client does, so it is told how many have to be free.
+//! For a node, the hedge carries the number of free workers that it needs, and the node checks it.
 
 use std::time::Duration;
 

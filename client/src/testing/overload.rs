@@ -96,7 +96,7 @@ fn below_a_quarter_of_the_capacity_all_copies_are_sent_and_cut_the_tail() {
         let unrestrained =
             play(ReplicationPolicy::All(3), HedgingLimits::default().step_down(false), load, true, 3_000);
         let all = play(ReplicationPolicy::All(3), HedgingLimits::default(), load, true, 3_000);
-        // Only this run has hedges, so its random times are not the same.
+        // Only this run has hedges. At these loads they do not shorten the tail, and may lengthen it a little.
         assert!(all.p999 <= unrestrained.p999.mul_f64(1.05), "{:?}, not {:?}", all.p999, unrestrained.p999);
         assert!(all.p999 < MS * 20, "{:?}", all.p999);
     }
