@@ -27,6 +27,8 @@ const EARLY_ANSWERS: u32 = 100;
 const OVERLAP_CALLS: u32 = 16;
 /// A method is idle if a smaller share of its calls overlap. At a half, a pool of two database connections is half busy.
 const IDLE_OVERLAP: f64 = 0.25;
+/// So many late calls in a row are a queue.
+const LATE_IN_A_ROW: u32 = 3;
 /// The wait for a hedge of a method without answers, while others have some. Such a rare method is often a long one.
 const NEW_METHOD_WAIT: Duration = Duration::from_secs(10);
 /// Methods that have a record of their own. Callers can make up names, so all further ones share one.
@@ -65,9 +67,17 @@ struct MethodRecord {
     ended_at: Duration,
     /// The share of the latest calls during which another has ended. Only those can have waited for another.
     overlapping: f64,
+    /// When the newest call began that was answered in time, and how many that began after it are late.
+    in_time_began_at: Duration,
+    late_in_a_row: u32,
 }
 
 impl MethodRecord {
+    /// Whether newer calls show that a further attempt of this one would wait, too. Only an attempt can show that for the newest.
+    fn are_newer_calls_late(&self, call: CallInfo) -> bool {
+        self.late_in_a_row >= LATE_IN_A_ROW && self.began_at > call.began_at
+    }
+
     fn call_ended(&mut self, call: CallInfo, now: Duration) {
         let overlaps = f64::from(u8::from(self.ended_at > call.began_at));
         self.overlapping += (overlaps - self.overlapping) / f64::from(self.answers.clamp(1, OVERLAP_CALLS));
@@ -132,6 +142,7 @@ impl AttemptBudget {
         let record = self.record(call);
         let is_slow = record.queueing.is_slow(failure.took);
         let is_worth_it = match failure.repeat {
+            _ if record.are_newer_calls_late(call) => false,
             Repeat::Retry => record.slow_repeats.is_open(),
             Repeat::Failover => record.slow_repeats.allows(Repeat::Retry),
         };
@@ -187,8 +198,10 @@ impl AttemptBudget {
     }
 
     pub(crate) fn would_hedge_add_to_queue(&mut self, call: CallInfo) -> bool {
-        let MethodRecord { hedges, slow_repeats, .. } = self.record(call);
-        hedges.are_most_late() || !slow_repeats.allows(Repeat::Retry)
+        let record = self.record(call);
+        record.are_newer_calls_late(call)
+            || record.hedges.are_most_late()
+            || !record.slow_repeats.allows(Repeat::Retry)
     }
 
     /// Whether a hedge would leave no worker free, because calls have shown that the members together have only so many.
@@ -227,7 +240,19 @@ impl AttemptBudget {
     /// A call has had no answer within the adaptive delay. If it is alone, it is in no queue of ours.
     pub(crate) fn call_is_late(&mut self, call: CallInfo) {
         let record = self.record(call);
-        record.hedges.count(record.began_at.max(record.ended_at) > call.began_at);
+        let has_company = record.began_at.max(record.ended_at) > call.began_at;
+        record.hedges.count(has_company);
+        if has_company && call.began_at > record.in_time_began_at {
+            record.late_in_a_row = record.late_in_a_row.saturating_add(1);
+        }
+    }
+
+    /// A call has been answered before it was late, or by its hedge.
+    pub(crate) fn call_was_in_time(&mut self, call: CallInfo) {
+        let record = self.record(call);
+        record.hedges.count(false);
+        record.in_time_began_at = record.in_time_began_at.max(call.began_at);
+        record.late_in_a_row = 0;
     }
 
     pub(crate) fn is_longer_than_usual(&mut self, call: CallInfo, took: Duration) -> bool {

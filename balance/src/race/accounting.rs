@@ -36,7 +36,7 @@ pub fn account_for_first_answer(rules: &Rules, now: Duration, budget: &mut Attem
         budget.call_left(rules.call, now);
         return;
     }
-    budget.hedges_of(rules.call).count(false);
+    budget.call_was_in_time(rules.call);
     budget.answered_unhedged(rules.call, now);
     budget.call_answered(rules.call, now, Duration::ZERO);
 }

@@ -227,12 +227,12 @@ impl<M: Clone + PartialEq> Race<M> {
 
     /// Tells the method what its hedges have done for a call that has ended, with or without a `winner`.
     pub(super) fn judge_hedges(&self, now: Duration, winner: Option<u32>, budget: &mut AttemptBudget) {
-        let hedges = budget.hedges_of(self.rules.call);
         let has_overtaken = self.log.running.iter().any(|other| Some(*other) < winner);
         if winner.is_some() && (!self.hedges.is_late || has_overtaken) {
-            hedges.count(false);
+            budget.call_was_in_time(self.rules.call);
         }
 
+        let hedges = budget.hedges_of(self.rules.call);
         // A wait beyond the patience of callers would never be corrected.
         if winner.is_none() && self.was_hedge_due_too_late(now, hedges) {
             hedges.came_too_late(now);

@@ -132,6 +132,27 @@ fn the_probes_of_five_tiers_leave_a_database_room_to_recover() {
 }
 
 #[test]
+fn five_busy_tiers_do_not_prolong_a_short_trouble() {
+    let stack = Stack {
+        timeouts: [3_700, 3_200, 2_700, 2_200, 1_700].map(|millis| MS * millis).to_vec(),
+        places: 4,
+        query: MS * 240,
+        during: WARM_UP..WARM_UP + SECOND * 3,
+        ..shop(0.84, Trigger::Slow(3), Duration::ZERO)
+    };
+    let [plain, ours] = [Way::SentOnce, Way::Proxies].map(|way| {
+        let calls = Vec::from_iter((0..10).flat_map(|seed| run(&stack, way, seed, SECOND * 50)));
+        let queries: u32 = calls.iter().map(|call| call.at_last_tier).sum();
+        println!("{way:?}: {queries} queries, {:.3} good", share_good(&calls));
+        1.0 - share_good(&calls)
+    });
+    assert!(
+        plain > 0.01 && ours <= plain * 1.3,
+        "{ours} of the calls fail, and {plain} if they are sent once"
+    );
+}
+
+#[test]
 fn five_calm_tiers_add_little_load() {
     let stack = Stack { timeouts: vec![SECOND; 5], ..shop(0.5, Trigger::Slow(1), SECOND * 20) };
     assert!(while_it_lasts(&stack, Way::Proxies).1 < 1.05);
