@@ -1,9 +1,13 @@
 //! Four copies under load, while they are killed at random. These tests are short, unless `WARDKEEP_LONG=1` is set: then the
 //! calls go on for 5 minutes, and there are 10,000 jobs.
 
-use std::collections::{HashMap, HashSet};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+};
 
 use tokio::{
+    sync::Semaphore,
     task::JoinSet,
     time::{Instant, MissedTickBehavior, interval},
 };
@@ -38,14 +42,20 @@ async fn only_calls_whose_outcome_is_unknown_fail_while_copies_are_killed_and_re
     let keys = scaled("serve = { concurrency = 10000 }\ncopies = 4", KEYS);
     let node = within(lab.node("n", WORKER, keys)).await;
     let (mut calls, mut kills, mut version) = (JoinSet::new(), HashMap::new(), 1);
+    // There, a steady rate would pile up calls without end.
+    let callers = Arc::new(Semaphore::new(scaled(16, Semaphore::MAX_PERMITS)));
     let load = async {
         let mut ticks = interval(Duration::from_millis(5));
         ticks.set_missed_tick_behavior(scaled(MissedTickBehavior::Skip, MissedTickBehavior::Burst));
         for (number, method) in ["Do", "Once"].into_iter().cycle().enumerate() {
             ticks.tick().await;
+            let caller = callers.clone().acquire_owned().await;
             let (begun, call) =
                 (Instant::now(), node.call(method, &format!("note {} {number} 0.02", lab.site.path(method))));
-            calls.spawn(async move { (method, number, call.await, begun..Instant::now()) });
+            calls.spawn(async move {
+                let _caller = caller;
+                (method, number, call.await, begun..Instant::now())
+            });
         }
     };
     let faults = async {
