@@ -5,10 +5,12 @@
 
 #[cfg(feature = "opentelemetry")]
 mod opentelemetry;
+mod unlogged;
 
 use http::{HeaderMap, HeaderValue};
 use tracing::Span;
 
+pub use self::unlogged::unlogged;
 use crate::{context, headers::TRACEPARENT};
 
 /// Stands in for the module of this name. No span has a trace context.

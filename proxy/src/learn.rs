@@ -13,7 +13,6 @@ use tokio::{
 };
 use tonic::{Code, Status, client::Grpc};
 use tonic_health::pb::health_server::SERVICE_NAME as HEALTH;
-use tracing::{instrument::WithSubscriber as _, subscriber::NoSubscriber};
 use wardkeep_client::{Member, Replicated, ReplicatedBuilder};
 use wardkeep_proto::{
     Error,
@@ -23,6 +22,7 @@ use wardkeep_proto::{
     patterns::{ANY_SERVICE, matches},
     protocol::http::ward_of,
     reflection::Reflection,
+    trace::unlogged,
     v1,
 };
 use wardkeep_server::{
@@ -182,11 +182,7 @@ impl Learner {
                 node.due = None;
                 let member = node.member.clone();
                 // A plain server's UNIMPLEMENTED is an answer here, and no error for the log.
-                asked.push(
-                    self.ask(member.clone())
-                        .with_subscriber(NoSubscriber::new())
-                        .map(|answer| (member, answer)),
-                );
+                asked.push(unlogged(self.ask(member.clone())).map(|answer| (member, answer)));
             }
         }
     }

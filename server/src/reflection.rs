@@ -26,8 +26,7 @@ use tonic_reflection::pb::{
     v1alpha,
 };
 use tower::{ServiceExt as _, service_fn};
-use tracing::{instrument::WithSubscriber as _, subscriber::NoSubscriber};
-use wardkeep_proto::{checked::Checked, reflection};
+use wardkeep_proto::{checked::Checked, reflection, trace::unlogged};
 
 use crate::boxed_service::{Backend, Backends, BoxedService, Others};
 
@@ -252,7 +251,7 @@ async fn ask_backend(backend: &Backend, request: ServerReflectionRequest) -> Res
         is_named && name != wardkeep_proto::v1::replica_server::SERVICE_NAME
     };
     // Many servers have only the older version. Their UNIMPLEMENTED is no error for the log.
-    let mut answer = ask(backend.server.clone(), request).with_subscriber(NoSubscriber::new()).await?;
+    let mut answer = unlogged(ask(backend.server.clone(), request)).await?;
     if let Some(Answer::ListServicesResponse(list)) = &mut answer {
         list.service.retain(|service| is_served(&service.name));
     }
