@@ -42,12 +42,10 @@ pub(crate) struct Control {
     /// With each request, the turn among equal copies moves on by so many.
     pub(crate) step: usize,
     pub(crate) hedge: Option<Hedge>,
-    /// Requests wait in one queue for a declared worker.
-    pub(crate) has_queue: bool,
 }
 
 impl Control {
-    pub(crate) const PLAIN: Self = Self { first_turn: 0, step: 1, hedge: None, has_queue: true };
+    pub(crate) const PLAIN: Self = Self { first_turn: 0, step: 1, hedge: None };
     /// Deadlines come from its replies. If they fitted the luck of the plain control, an equally good balancer would miss more of them.
     pub(crate) const YESTERDAY: Self = Self { step: 0, ..Self::PLAIN };
 
@@ -57,10 +55,7 @@ impl Control {
 
     async fn send_all(self, day: &Day, stage: &Stage) -> Vec<Reply> {
         let copies = day.servers.copies;
-        let workers = match day.declared_workers() {
-            Some(workers) if self.has_queue => workers * copies,
-            _ => Semaphore::MAX_PERMITS,
-        };
+        let workers = day.declared_workers().map_or(Semaphore::MAX_PERMITS, |workers| workers * copies);
         let balancer = Arc::new(LeastConnections {
             control: self,
             stage: stage.clone(),

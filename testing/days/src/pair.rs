@@ -61,13 +61,7 @@ impl Pair {
         let controls = Controls::play(troubled, calm, &control.replies)?;
         let play = |&way: &Way| {
             let ours = Balancer::Ours(way).play(calm)?;
-            // The Rust client has no queue, so its control gets none.
-            let score = if calm.is_declared && way.is_rust_client() {
-                let without_queue = Control { has_queue: false, ..Control::PLAIN };
-                Score::new(*number, calm, ours, &Balancer::Control(without_queue).play(calm)?)
-            } else {
-                Score::new(*number, calm, ours, &control)
-            };
+            let score = Score::new(*number, calm, ours, &control);
             Ok(Played {
                 way,
                 is_small: (2..=3).contains(&calm.servers.copies) && calm.rate() < SMALL_RATE,

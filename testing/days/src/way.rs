@@ -60,7 +60,7 @@ impl Way {
         day.servers.protocol == Protocol::Grpc || !self.is_rust_client()
     }
 
-    pub(crate) fn is_rust_client(self) -> bool {
+    fn is_rust_client(self) -> bool {
         matches!(self, Self::Client | Self::Hedged)
     }
 
