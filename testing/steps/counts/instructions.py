@@ -134,8 +134,9 @@ def count(wardkeep: str, way: str, protocol: str, keep: Path | None) -> int:
         ]
         assert all(serving), "no thread has served requests"
         least = min(serving, key=total)
-        for thread in least if keep else []:
-            shutil.copy(thread, keep / f"{way}-{protocol}")
+        if keep:
+            busiest = max(least, key=lambda thread: total({thread: least[thread]}))
+            shutil.copy(busiest, keep / f"{way}-{protocol}")
         return total(least) // REQUESTS
 
 
