@@ -180,7 +180,9 @@ pub fn find_header<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a 
 // Not inlined: a call looks up many headers, and one copy of the loop stays in the processor's cache.
 #[inline(never)]
 fn search<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a HeaderValue> {
-    if headers.keys().any(|key| key == name) { headers.get(name) } else { None }
+    // Most are not there, and `keys` finds that out sooner than `iter`.
+    headers.keys().find(|key| key == name)?;
+    headers.iter().find(|(key, _)| key == name).map(|(_, value)| value)
 }
 
 /// Removes a header that is seldom there.

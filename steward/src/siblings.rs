@@ -158,7 +158,7 @@ struct Recent {
 
 impl Recent {
     fn add(&mut self, now: Time, count: Count, least_share: f64) {
-        let left = 0.5_f64.powf(now.saturating_sub(self.at).as_secs_f64() / HALF_LIFE.as_secs_f64());
+        let left = (-now.saturating_sub(self.at).div_duration_f64(HALF_LIFE)).exp2();
         (self.all, self.run, self.at) = (self.all.then(left, count), self.run.then(left, count), now);
         if self.run.share() < least_share / 2.0 {
             self.run = Count::default();

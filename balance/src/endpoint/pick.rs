@@ -142,17 +142,21 @@ pub fn choose(candidates: &[Candidate<'_>], turn: u64) -> Choice {
 }
 
 /// The place of the one to ask next, of members with a rank and a cost. The one whose turn it is comes first.
-pub fn best<R: Ord + Copy>(members: impl Iterator<Item = (R, f64)> + Clone) -> Option<usize> {
-    let lowest = members.clone().map(|(rank, _)| rank).min()?;
-    let mut costs =
-        members.enumerate().filter(|(_, (rank, _))| *rank == lowest).map(|(place, (_, cost))| (place, cost));
-
-    let (first, cost_of_first) = costs.next()?;
-    // A small difference is only noise. Then the members take turns.
-    match costs.min_by(|(_, one), (_, other)| one.total_cmp(other)) {
-        Some((cheapest, cost)) if cost * CLEARLY_BETTER < cost_of_first => Some(cheapest),
-        _ => Some(first),
+pub fn best<R: Ord>(members: impl Iterator<Item = (R, f64)>) -> Option<usize> {
+    let mut members = members.enumerate();
+    let (mut best, (mut lowest, cost)) = members.next()?;
+    // A small difference to the one whose turn it is is only noise.
+    let mut cost_to_beat = cost / CLEARLY_BETTER;
+    for (place, (rank, cost)) in members {
+        if rank < lowest {
+            (best, lowest) = (place, rank);
+            cost_to_beat = cost / CLEARLY_BETTER;
+        } else if rank == lowest && cost < cost_to_beat {
+            best = place;
+            cost_to_beat = cost;
+        }
     }
+    Some(best)
 }
 
 /// Whether all values are known and different.

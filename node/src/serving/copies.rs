@@ -9,7 +9,7 @@ mod turns;
 mod workers;
 
 use std::{
-    collections::{BTreeMap, HashMap, VecDeque},
+    collections::{BTreeMap, VecDeque},
     fmt,
     sync::{
         Arc, MutexGuard, Weak,
@@ -108,7 +108,7 @@ pub(super) struct State {
     pub(super) health: Health,
     /// The requests that it has lost lately.
     pub(super) lost: Vec<v1::RequestId>,
-    pub(super) calls: HashMap<u64, CallInProgress>,
+    pub(super) calls: BTreeMap<u64, CallInProgress>,
     /// What its calls have shown: its workers, its latency and its failures.
     routing: MemberHealth,
     /// Those that look for a free worker.

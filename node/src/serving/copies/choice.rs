@@ -81,7 +81,7 @@ impl Choosing<'_> {
         let mut untried = first.iter().chain(last).filter(|endpoint| !tried.contains(&endpoint.number));
         match call.affinity {
             _ if self.ready.len() == 1 => untried.next(),
-            None => self.cheapest(call, &Vec::from_iter(untried)),
+            None => self.cheapest(call, untried),
             Some(Affinity::Cache(key)) => {
                 let all = self.ready.iter().map(|endpoint| endpoint.state().calls.len()).sum();
                 untried.min_by_key(|endpoint| {
@@ -96,21 +96,25 @@ impl Choosing<'_> {
     }
 
     /// Of the copies that are equally fit for a call, the one that a channel would choose among such members.
-    fn cheapest<'a>(&self, call: &CallInProgress, copies: &[&'a Arc<Endpoint>]) -> Option<&'a Arc<Endpoint>> {
+    fn cheapest<'a>(
+        &self,
+        call: &CallInProgress,
+        mut copies: impl Iterator<Item = &'a Arc<Endpoint>> + Clone,
+    ) -> Option<&'a Arc<Endpoint>> {
         let (method, at) = (hash(call.method.as_bytes()), self.now.elapsed);
         let asking = PickContext { method, repeatable: call.request.is_some(), at };
-        let look = |endpoint: &&Arc<Endpoint>| {
+        let look = |endpoint: &Arc<Endpoint>| {
             let state = &mut *endpoint.state();
             state.routing.set_silent(at, state.health.is_silent());
-            state.routing.considered(copies.len());
+            state.routing.considered(self.ready.len());
             let look = state.routing.look(asking);
             let lacks_room = self.is_hedge && state.room(self.now) == 0;
             let offers = state.offers(&call.method);
             ((offers, state.is_withheld, lacks_room, self.condition(state), look.class), look)
         };
-        let (ranks, looks): (Vec<_>, Vec<_>) = copies.iter().map(look).unzip();
-        let costs = Vec::from_iter(costs(&looks, at, self.turn as u64, self.waiting));
-        pick::best(ranks.iter().zip(costs.iter().copied())).map(|place| copies[place])
+        let (ranks, looks): (Vec<_>, Vec<_>) = copies.clone().map(look).unzip();
+        let costs = costs(&looks, at, self.turn as u64, self.waiting);
+        copies.nth(pick::best(ranks.into_iter().zip(costs))?)
     }
 
     /// `all` calls are in progress at the copies together.
