@@ -537,7 +537,7 @@ impl ReplicatedBuilder {
 fn to_supervisor(uri: &str, pool: impl Fn() -> Arc<Pool> + Clone + Send + Sync + 'static) -> StatusChannel {
     let send = tower::service_fn(move |request| {
         let pool = pool();
-        async move { pool.stream(Pings::Quick).await?.send(request)?.await }
+        async move { pool.stream(Some(Pings::Quick)).await?.send(request)?.await }
     });
     StatusChannel::new(WellFormedLayer::of(uri).quiet().layer(send))
 }

@@ -14,7 +14,7 @@ pub(crate) mod tenants;
 pub(crate) mod turns;
 pub(crate) mod worker_queue;
 
-pub(crate) use wardkeep_balance::admission::rules::{CallInfo, LONGEST_QUEUE, Limit};
+pub(crate) use wardkeep_balance::admission::rules::{CallInfo, Limit};
 pub use wardkeep_balance::admission::waiting::Priority;
 
 pub use self::tenants::*;

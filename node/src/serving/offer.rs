@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, path::PathBuf, sync::Arc};
 
-use futures_util::FutureExt as _;
+use futures_util::TryFutureExt as _;
 use http::{Request, Response};
 use tonic::{Code, Status, body::Body, client::Grpc};
 use tonic_health::pb::{
@@ -16,7 +16,7 @@ use wardkeep_proto::{
 use wardkeep_server::accepting_compressed;
 use wardkeep_transport::upstream::Unwell;
 
-use super::upstream::{Address, Fault, Upstream};
+use super::upstream::{self, Address, Fault, Upstream};
 use crate::ward::Route;
 
 /// Most services of a ward. A supervisor accepts no more.
@@ -139,14 +139,13 @@ type Channel = Checked<BoxCloneSyncService<Request<Body>, Response<Body>, Status
 
 /// For calls of our own to a process.
 pub(super) async fn channel(upstream: &Upstream) -> Result<Channel, Fault> {
-    let connection = upstream.connection().await?;
+    let pool = upstream.pool();
+    // A status could not say why there is no connection.
+    pool.stream(None).await?;
     let send = move |request: Request<Body>| {
-        let reply = connection.clone().send(request);
-        reply.map(|reply| {
-            reply
-                .map(|reply| reply.map(Body::new))
-                .map_err(|fault| Status::unavailable(format!("it {fault}")))
-        })
+        let pool = pool.clone();
+        let reply = async move { upstream::send(pool.stream(None).await?, request).await };
+        reply.map_ok(|reply| reply.map(Body::new)).map_err(|fault| Status::unavailable(format!("it {fault}")))
     };
     Ok(Checked(BoxCloneSyncService::new(service_fn(send))))
 }

@@ -5,14 +5,12 @@ use std::{
     net::SocketAddr,
     path::PathBuf,
     sync::{Arc, OnceLock},
-    task::{Context, Poll, Waker},
     time::Duration,
 };
 
 use arc_swap::ArcSwap;
-use bytes::Bytes;
 use futures_util::FutureExt as _;
-use h2::{Ping, Reason, client::SendRequest};
+use h2::Reason;
 use http::{
     Request, Response, StatusCode, Uri,
     uri::{Authority, Scheme},
@@ -22,25 +20,18 @@ use tokio::{
     runtime::{self, Handle},
     time::timeout,
 };
-use tokio_util::task::AbortOnDropHandle;
 use tonic::body::Body;
+use wardkeep_balance::reset_budget::CancelLimits;
 use wardkeep_process::containers::{Container, Engine, connect_tcp};
-use wardkeep_proto::{
-    batched_writes::BatchedWrites,
-    endpoint,
-    error::Code,
-    http2::{ReceivedBody, send_body},
-    sync::Mutex,
-    tls::Io,
-};
+use wardkeep_proto::{error::Code, sync::Mutex, tls::Io};
 use wardkeep_server::open_files::{is_shortage, spare_reserve};
-use wardkeep_transport::upstream::{self as http_upstream, Failure};
-
-/// Most connections of a runtime. Another one is opened while all streams of the others are in use.
-const MAX_CONNECTIONS: usize = 64;
+use wardkeep_transport::{
+    connection::{ConnectError, Dialer, MAX_CONNECTIONS, NotHttp2, Pool, ReplyBody, Stream},
+    upstream::{self as http_upstream, Failure},
+};
 
 /// A connection is replaced after so many calls. h2 would close it after some millions of cancelled ones.
-const RENEW_AFTER: u32 = 1_000_000;
+const CANCELS: CancelLimits = CancelLimits { per_second: u32::MAX, renew_after: 1_000_000 };
 
 /// How long a process may take to accept a connection and answer on it.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -165,28 +156,31 @@ impl From<Failure> for Fault {
     }
 }
 
-/// The body of a reply. It keeps its connection, and the task that sends the rest of the request.
-pub(super) type ReplyBody = ReceivedBody<(Arc<Connection>, Option<AbortOnDropHandle<()>>)>;
+impl From<ConnectError> for Fault {
+    fn from(error: ConnectError) -> Self {
+        match error {
+            ConnectError::NotAccepted(_) | ConnectError::NotAnswered(_) => Self::Silent,
+            ConnectError::Failed(cause) if cause.is::<NotHttp2>() => Self::NotHttp2,
+            ConnectError::Failed(cause) => cause.downcast_ref().cloned().unwrap_or(Self::ClosesConnections),
+        }
+    }
+}
 
 /// See the [module](self). Each runtime has its own connections, so that a call wakes no other thread.
 pub(super) struct Upstream {
     pub(super) address: Address,
     /// Set if the process speaks HTTP. It then has no other connections.
     pub(super) http: Option<Arc<http_upstream::Upstream>>,
-    shared: Connections,
-    uploads: Connections,
-}
-
-#[derive(Default)]
-struct Connections {
-    /// With the number of calls that each has had.
-    open: Mutex<Vec<(Arc<Connection>, u32)>>,
-    opening: tokio::sync::Mutex<()>,
+    dialer: Dialer,
+    shared: Arc<Pool>,
+    uploads: Mutex<Vec<(runtime::Id, Arc<Pool>)>>,
 }
 
 impl Upstream {
     pub(super) fn new(address: Address) -> Self {
-        Self { address, http: None, shared: Connections::default(), uploads: Connections::default() }
+        let mut dialer = dialer(address.clone(), OPEN_TIMEOUT);
+        dialer.connects_each_runtime = true;
+        Self { address, http: None, shared: pool(dialer.clone()), dialer, uploads: Mutex::default() }
     }
 
     /// For a process that speaks HTTP.
@@ -197,120 +191,70 @@ impl Upstream {
             async move { Ok(timeout(OPEN_TIMEOUT, connect(&address)).await.unwrap_or(Err(Fault::Silent))?) }
                 .boxed()
         };
-        Self { http: Some(http_upstream::Upstream::new(Arc::new(open), settings)), ..Self::new(address) }
+        let mut upstream = Self::new(address);
+        upstream.http = Some(http_upstream::Upstream::new(Arc::new(open), settings));
+        upstream
     }
 
-    /// A connection for one call.
-    pub(super) async fn connection(&self) -> Result<Arc<Connection>, Fault> {
-        self.shared.take(&self.address, usize::MAX).await
+    /// The connections that gRPC calls share.
+    pub(super) fn pool(&self) -> Arc<Pool> {
+        self.shared.here()
     }
 
     /// A connection that no other call uses, unless there are too many. A stream of requests that its handler does not
     /// read fills the window of the whole connection in many servers.
-    pub(super) async fn connection_for_upload(&self) -> Result<Arc<Connection>, Fault> {
-        self.uploads.take(&self.address, 1).await
+    pub(super) fn pool_for_upload(&self) -> Arc<Pool> {
+        let (here, mut uploads) = (Handle::current().id(), self.uploads.lock());
+        let own = || uploads.iter().filter(|(runtime, _)| *runtime == here).map(|(_, pool)| pool);
+        // The list has one reference, and each call another.
+        if let Some(least_used) = own().min_by_key(|pool| Arc::strong_count(pool))
+            && (Arc::strong_count(least_used) == 1 || own().count() >= MAX_CONNECTIONS)
+        {
+            return least_used.clone();
+        }
+        uploads.push_mut((here, pool(self.dialer.clone()))).1.clone()
     }
 
     /// Opens a new connection and closes it again. It waits for an answer as long as it takes.
     pub(super) async fn handshake(&self) -> Result<(), Fault> {
         match &self.http {
             Some(http) => Ok(http.ping().await?),
-            None => Connection::open(&self.address).await.map(drop),
+            None => Ok(pool(dialer(self.address.clone(), Duration::MAX)).handshake().await?),
         }
     }
 
-    /// Ends all calls in progress.
+    /// Ends all calls in progress, and all later ones.
     pub(super) fn close(&self) {
         self.http.iter().for_each(|http| http.close());
-        for connections in [&self.shared, &self.uploads] {
-            let mut open = connections.open.lock();
-            open.drain(..).for_each(|(connection, _)| connection.driver.abort());
-        }
+        self.dialer.closer.close();
     }
 }
 
-impl Connections {
-    /// Opens another connection if each has `most` calls.
-    async fn take(&self, address: &Address, most: usize) -> Result<Arc<Connection>, Fault> {
-        if let Some(free) = self.free(most) {
-            return Ok(free);
-        }
-        let open = async {
-            let _alone = self.opening.lock().await;
-            if let Some(free) = self.free(most) {
-                return Ok(free);
-            }
-            let new = Arc::new(Connection::open(address).await?);
-            self.open.lock().push((new.clone(), 1));
-            Ok(new)
-        };
-        Box::pin(timeout(OPEN_TIMEOUT, open)).await.unwrap_or(Err(Fault::Silent))
-    }
-
-    fn free(&self, most: usize) -> Option<Arc<Connection>> {
-        let mut open = self.open.lock();
-        open.retain(|(connection, calls)| *calls < RENEW_AFTER && connection.is_open());
-        let here = Handle::current().id();
-        let is_full =
-            open.iter().filter(|(connection, _)| connection.runtime == here).count() >= MAX_CONNECTIONS;
-        let own = open.iter_mut().filter(|(connection, _)| connection.runtime == here);
-        // The list has one reference, and each call another.
-        let (connection, calls) = own.min_by_key(|(connection, _)| Arc::strong_count(connection))?;
-        *calls += 1;
-        let has_stream =
-            Arc::strong_count(connection) <= connection.requests.current_max_send_streams().min(most);
-        // Without a free stream, h2 lets the call wait for one.
-        (has_stream || is_full).then(|| connection.clone())
+impl Drop for Upstream {
+    fn drop(&mut self) {
+        self.dialer.closer.close();
     }
 }
 
-pub(super) struct Connection {
-    requests: SendRequest<Bytes>,
-    driver: AbortOnDropHandle<()>,
-    runtime: runtime::Id,
+fn dialer(address: Address, timeout: Duration) -> Dialer {
+    let open = move || {
+        let address = address.clone();
+        async move { Ok(connect(&address).await?) }.boxed()
+    };
+    Dialer::over(Arc::new(open), timeout, CANCELS)
 }
 
-impl Connection {
-    async fn open(address: &Address) -> Result<Self, Fault> {
-        let io = connect(address).await?;
-        let fault = |error: h2::Error| if error.is_io() { Fault::ClosesConnections } else { Fault::NotHttp2 };
-        let (requests, mut driver) =
-            endpoint::http2_nearby().handshake(BatchedWrites::new(io)).await.map_err(fault)?;
-        // The answer to a ping comes after the server's SETTINGS, which say how many streams it allows.
-        if let Some(mut pings) = driver.ping_pong() {
-            tokio::select! {
-                biased;
-                ended = &mut driver => return Err(ended.map_or_else(fault, |()| Fault::ClosesConnections)),
-                Ok(_) = pings.ping(Ping::opaque()) => {}
-            }
-        }
-        Ok(Self { requests, driver: spawn(driver.map(drop)), runtime: Handle::current().id() })
-    }
-
-    fn is_open(&self) -> bool {
-        !matches!(
-            self.requests.clone().poll_ready(&mut Context::from_waker(Waker::noop())),
-            Poll::Ready(Err(_))
-        )
-    }
-
-    /// Sends a request, and waits for the headers of the reply. Dropping the future or the reply cancels the call.
-    pub(super) async fn send(self: Arc<Self>, request: Request<Body>) -> Result<Response<ReplyBody>, Fault> {
-        let (mut head, body) = request.into_parts();
-        let mut target = head.uri.into_parts();
-        target.scheme = Some(Scheme::HTTP);
-        target.authority.get_or_insert_with(|| Authority::from_static("localhost"));
-        head.uri = Uri::from_parts(target).map_err(|_| Fault::Refused)?;
-        let sent = self.requests.clone().send_request(Request::from_parts(head, ()), false);
-        let (reply, stream) = sent.map_err(|_| Fault::Refused)?;
-        let rest = send_body(body, stream).map(spawn);
-        Ok(reply.await?.map(|stream| ReceivedBody::new(stream, (self, rest))))
-    }
+fn pool(dialer: Dialer) -> Arc<Pool> {
+    Arc::new(Pool::new(Uri::from_static("http://localhost"), dialer))
 }
 
-/// Runs a task until its handle is dropped.
-fn spawn(task: impl Future<Output = ()> + Send + 'static) -> AbortOnDropHandle<()> {
-    AbortOnDropHandle::new(Handle::current().spawn(task))
+/// Sends a gRPC request, and waits for the headers of the reply. Dropping the future or the reply cancels the call.
+pub(super) async fn send(stream: Stream, mut request: Request<Body>) -> Result<Response<ReplyBody>, Fault> {
+    let mut target = std::mem::take(request.uri_mut()).into_parts();
+    target.scheme = Some(Scheme::HTTP);
+    target.authority.get_or_insert_with(|| Authority::from_static("localhost"));
+    *request.uri_mut() = Uri::from_parts(target).map_err(|_| Fault::Refused)?;
+    Ok(stream.pass_on(request).map_err(|_| Fault::Refused)?.await?)
 }
 
 async fn connect(address: &Address) -> Result<Box<dyn Io>, Fault> {

@@ -182,8 +182,8 @@ impl Shared {
     ) -> CallTargets {
         let patience = targets.first().health.lock().occupancy.patience();
         let freed = &self.members.channel_shared.worker_freed;
-        let waiting = targets.line().wait(freed, || pick().filter(|it| !it.are_full()));
-        timeout(patience, waiting).await.ok().or_else(pick).unwrap_or(targets)
+        let with_worker = targets.line().wait(freed, patience, || pick().filter(|it| !it.are_full())).await;
+        with_worker.or_else(pick).unwrap_or(targets)
     }
 
     /// Like [`Self::pick`], but waits for the first view of the directory, or for the first look-up of names.

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::TryFutureExt as _;
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use tokio::net::lookup_host;
@@ -16,7 +17,6 @@ use tokio_util::task::TaskTracker;
 use tower::{ServiceExt as _, service_fn};
 use wardkeep_balance::{Stats, reset_budget::CancelLimits};
 use wardkeep_proto::{
-    causes::chain,
     endpoint::{NO_CERTIFICATE, is_tls, port},
     supervisors::Supervisors,
     tls::{ClientTls, Connector, Server, Tls, bare_host, boxed, encrypts},
@@ -25,8 +25,8 @@ use wardkeep_proto::{
 use crate::{
     Member,
     connection::{
-        BoxError, BoxFuture, ConnectError, Connection, Driver, HttpServer, Io, endpoint::tcp_connector,
-        first_to_answer, interleaved,
+        BoxError, BoxFuture, Closer, ConnectError, Connection, Driver, HttpServer, Io,
+        endpoint::tcp_connector, first_to_answer, interleaved,
     },
 };
 
@@ -73,6 +73,7 @@ pub struct Dialer {
     pub(super) stats: Arc<Stats>,
     /// One task for each connection. It ends with the connection, which closes when it is no longer used.
     pub(super) tasks: TaskTracker,
+    pub closer: Closer,
 }
 
 impl Dialer {
@@ -90,7 +91,14 @@ impl Dialer {
             cancels,
             stats,
             tasks: TaskTracker::new(),
+            closer: Closer::default(),
         }
+    }
+
+    /// For one server, to which `connect` leads.
+    pub fn over(connect: Connect, timeout: Duration, cancels: CancelLimits) -> Self {
+        let dial = Connector::new(service_fn(move |_: Uri| connect().map_ok(TokioIo::new)));
+        Self::new(Some(dial), timeout, cancels, Arc::default())
     }
 
     /// The same, for a member instead of the supervisor. No certificate has a colon in its name, so a member with one is
@@ -115,10 +123,10 @@ impl Dialer {
             Some(tls) => {
                 let is_encrypted =
                     self.supervisors.as_ref().map_or_else(|| encrypts(uri), Supervisors::are_encrypted);
-                is_encrypted.map_err(|why| ConnectError(why.into()))?.then(|| tls.clone())
+                is_encrypted.map_err(ConnectError::new)?.then(|| tls.clone())
             }
             // A connector of the user may have TLS of its own.
-            None if is_tls(uri) && self.dial.is_none() => return Err(ConnectError(NO_CERTIFICATE.into())),
+            None if is_tls(uri) && self.dial.is_none() => return Err(ConnectError::new(NO_CERTIFICATE)),
             None => None,
         };
         let supervisors = match (&self.supervisors, &tls) {
@@ -141,12 +149,9 @@ impl Dialer {
             first_to_answer(addresses, self.timeout, connect).await.unwrap_or_else(|| Err(NO_ADDRESS.into()))
         };
         let opened = match tokio::time::timeout(self.timeout, opening).await {
-            Ok(opened) => opened.map_err(|error| ConnectError(chain(&*error).into())),
-            Err(_) => {
-                let what =
-                    if accepted.load(Relaxed) { "no answer from an HTTP/2 server" } else { "no connection" };
-                Err(ConnectError(format!("{what} within {} ms", self.timeout.as_millis()).into()))
-            }
+            Ok(opened) => opened.map_err(ConnectError::new),
+            Err(_) if accepted.load(Relaxed) => Err(ConnectError::NotAnswered(self.timeout)),
+            Err(_) => Err(ConnectError::NotAccepted(self.timeout)),
         };
         let Stats { connections, connection_errors, .. } = &*self.stats;
         let counter = if opened.is_ok() { connections } else { connection_errors };
@@ -174,12 +179,11 @@ impl Dialer {
                     let first = first_to_answer(dialer.addresses(uri).await?, dialer.timeout, connect).await;
                     first.unwrap_or_else(|| Err(NO_ADDRESS.into()))
                 };
-                let why = match tokio::time::timeout(dialer.timeout, opening).await {
-                    Ok(Ok(io)) => return Ok(io.into_inner()),
-                    Ok(Err(error)) => chain(&*error),
-                    Err(_) => format!("no connection within {} ms", dialer.timeout.as_millis()),
-                };
-                Err(ConnectError(why.into()).into())
+                match tokio::time::timeout(dialer.timeout, opening).await {
+                    Ok(Ok(io)) => Ok(io.into_inner()),
+                    Ok(Err(error)) => Err(ConnectError::new(error).into()),
+                    Err(_) => Err(ConnectError::NotAccepted(dialer.timeout).into()),
+                }
             })
         })
     }

@@ -4,7 +4,7 @@
 //! complete at once gets a task, which ends with its call.
 
 use std::{
-    future::{pending, poll_fn},
+    future::poll_fn,
     sync::{
         Arc,
         atomic::{
@@ -39,7 +39,7 @@ use wardkeep_proto::{
 };
 
 use crate::connection::{
-    BoxError, Io,
+    BoxError, Io, ReplyBody, Stream,
     endpoint::{self, Pings},
     settings::{Settings, SettingsReader},
 };
@@ -113,28 +113,22 @@ impl Connection {
         !matches!(ready, Poll::Ready(Err(_)))
     }
 
-    /// Sends a request. Dropping the future cancels the call. It keeps `guard`, and so does the reply's
+    /// Fails if the server has said that it does not accept such large headers.
+    pub(super) fn check_headers(&self, request: &Request<Body>) -> Result<(), HeadersTooLarge> {
+        self.settings.max_header_bytes.map_or(Ok(()), |limit| check(request, limit as usize))
+    }
+
+    /// Sends a request. Dropping the future cancels the call. It keeps `permit`, and so does the reply's
     /// body, until it is dropped.
-    ///
-    /// # Errors
-    /// Fails with [`HeadersTooLarge`], or if the connection is closed.
-    pub(super) fn send<G: Unpin + Send + 'static>(
+    pub(super) fn send(
         &self,
         request: Request<Body>,
-        guard: G,
-    ) -> Result<impl Future<Output = Reply> + Send + use<G>, BoxError> {
-        if let Some(limit) = self.settings.max_header_bytes {
-            check(&request, limit as usize)?;
-        }
+        permit: Stream,
+    ) -> Result<impl Future<Output = Result<Response<ReplyBody>, h2::Error>> + Send + use<>, h2::Error> {
         let (head, body) = request.into_parts();
-        let head = Request::from_parts(head, ());
-        let (reply, stream) = match self.requests.clone().send_request(head, false) {
-            Ok(sent) => sent,
-            Err(error) if error.is_io() || error.is_go_away() => return Err(NotSent(error).into()),
-            Err(error) => return Err(error.into()),
-        };
+        let (reply, stream) = self.requests.clone().send_request(Request::from_parts(head, ()), false)?;
         let sending = send_body(body, stream).map(|rest| AbortOnDropHandle::new(self.tasks.spawn(rest)));
-        let receive = |stream| Body::new(ReceivedBody::new(stream, (sending, guard)));
+        let receive = |stream| ReceivedBody::new(stream, (sending, permit));
         Ok(reply.map(|reply| Ok(reply?.map(receive))))
     }
 }
@@ -189,8 +183,9 @@ impl Driver {
     ///
     /// # Errors
     /// Fails unless one of the two sides has closed the connection in order.
-    pub(super) async fn run(self, pings: Pings, is_used: impl Fn() -> bool) -> Result<(), BoxError> {
+    pub(super) async fn run(self, pings: Option<Pings>, is_used: impl Fn() -> bool) -> Result<(), BoxError> {
         let Self { mut connection, wider_window, pings: ping_pong, received, is_silent } = self;
+        let Some((pings, mut ping_pong)) = pings.zip(ping_pong) else { return Ok(connection.await?) };
         let (wider_window, is_busy) = (Mutex::new(wider_window), Notify::new());
         let mut measured_at = 0;
         let connection = poll_fn(|cx| {
@@ -209,7 +204,6 @@ impl Driver {
 
         let (interval, limit) = pings.times();
         let silent = async {
-            let Some(mut ping_pong) = ping_pong else { return pending().await };
             let (mut widest, mut measured) = (*wider_window.lock(), Duration::ZERO);
             loop {
                 let busy = async {
@@ -250,6 +244,13 @@ pub(super) struct Silent;
 #[error("the connection was closed before the request was sent")]
 pub(crate) struct NotSent(#[source] h2::Error);
 
+impl NotSent {
+    /// For the error with which h2 has not taken a request.
+    pub(super) fn or_other(error: h2::Error) -> BoxError {
+        if error.is_io() || error.is_go_away() { Self(error).into() } else { error.into() }
+    }
+}
+
 /// The headers of a request are larger than the server accepts. The request was not sent, because a server
 /// may close the connection, with all other calls on it, when it gets headers that are far too large.
 #[derive(Debug, thiserror::Error)]
@@ -289,7 +290,76 @@ fn size(request: &Request<Body>) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::AtomicU64;
+
+    use tokio::{
+        io::{AsyncReadExt as _, AsyncWriteExt as _, duplex, split},
+        sync::mpsc,
+        time::sleep_until,
+    };
+    use wardkeep_proto::http2::has_room;
+
     use super::*;
+
+    /// A connection to a server that sends an endless reply. What the client sends arrives after `delay` ms.
+    fn link_to_endless_reply(delay: Arc<AtomicU64>, tasks: &TaskTracker) -> Box<dyn Io> {
+        let ((client, near), (far, server)) = (duplex(1 << 20), duplex(1 << 20));
+        let ((mut from_client, mut to_client), (mut from_server, mut to_server)) = (split(near), split(far));
+        let (sent, mut on_the_way) = mpsc::channel(1_000);
+        tasks.spawn(async move { tokio::io::copy(&mut from_server, &mut to_client).await });
+        tasks.spawn(async move {
+            let mut bytes = Vec::new();
+            while from_client.read_buf(&mut bytes).await.is_ok_and(|read| read > 0) {
+                let arrives = Instant::now() + Duration::from_millis(delay.load(Relaxed));
+                sent.send((arrives, std::mem::take(&mut bytes))).await.unwrap();
+            }
+        });
+        tasks.spawn(async move {
+            while let Some((arrives, bytes)) = on_the_way.recv().await {
+                sleep_until(arrives).await;
+                to_server.write_all(&bytes).await.unwrap();
+            }
+        });
+        tasks.spawn(async move {
+            let mut connection = h2::server::handshake(server).await.unwrap();
+            let (_request, mut reply) = connection.accept().await.unwrap().unwrap();
+            let mut body = reply.send_response(Response::new(()), false).unwrap();
+            let send = async {
+                while has_room(&mut body).await {
+                    body.send_data(Bytes::from_static(&[0; 1 << 16]), false).unwrap();
+                }
+            };
+            tokio::join!(connection.accept(), send);
+        });
+        Box::new(client)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_window_widens_when_its_link_becomes_slow() {
+        let delay = Arc::new(AtomicU64::new(1));
+        let tasks = TaskTracker::new();
+        let io = link_to_endless_reply(delay.clone(), &tasks);
+        let (connection, driver) = Connection::open(io, Instant::now(), 1, tasks.clone()).await.unwrap();
+        tasks.spawn(driver.run(Some(Pings::Allowed), || true));
+        let request = Request::get("http://h/").body(()).unwrap();
+        let (reply, _) = connection.requests.clone().send_request(request, true).unwrap();
+        let mut body = reply.await.unwrap().into_body();
+        let mut read_for = async |time| {
+            let (end, mut bytes) = (Instant::now() + time, 0);
+            while Instant::now() < end {
+                let chunk = body.data().await.unwrap().unwrap();
+                body.flow_control().release_capacity(chunk.len()).unwrap();
+                bytes += chunk.len();
+            }
+            bytes
+        };
+
+        delay.store(50, Relaxed);
+        let at_first = read_for(MEASURE_PAUSE).await;
+        read_for(MEASURE_PAUSE * 3).await;
+        let later = read_for(MEASURE_PAUSE).await;
+        assert!(later > at_first * 5, "{at_first} bytes at first, {later} later");
+    }
 
     #[test]
     fn headers_are_counted_as_the_server_does_and_the_largest_is_named() {

@@ -9,22 +9,23 @@ use std::{
 };
 
 use futures_util::{FutureExt as _, future::BoxFuture};
-use http::{HeaderValue, Request, Uri, header::USER_AGENT};
+use http::{HeaderValue, Request, Response, Uri, header::USER_AGENT};
 use tokio::{
     runtime::{self, Handle},
     sync::{Notify, Semaphore, SemaphorePermit},
     time::{Instant, sleep},
 };
+use tokio_util::task::AbortOnDropHandle;
 use tonic::body::Body;
-use wardkeep_proto::{headers::find_header, sync::Mutex};
+use wardkeep_proto::{headers::find_header, http2::ReceivedBody, sync::Mutex};
 
 use crate::connection::{
-    BoxError, ConnectError, Connection, Dialer, Driver, Reply, SentRequest, Silent, endpoint::Pings,
+    BoxError, ConnectError, Connection, Dialer, Driver, NotSent, Reply, SentRequest, Silent, endpoint::Pings,
 };
 
 /// Connections to one server at a time. A proxy puts the calls of many callers on them, and each of those would have had a
 /// connection of its own. With this many, a server that allows only 10 streams on each still gets 640 calls.
-const MAX_CONNECTIONS: usize = 64;
+pub const MAX_CONNECTIONS: usize = 64;
 /// Connections that are opened only to use more cores.
 const MAX_FOR_SPEED: usize = 4;
 /// A call that waits this long for a free stream is counted and logged. A shorter wait is usual while a connection opens.
@@ -118,7 +119,7 @@ impl Pool {
     }
 
     /// The pool for calls from the current runtime. That is this one, unless each runtime has its own connections.
-    pub(crate) fn here(self: &Arc<Self>) -> Arc<Self> {
+    pub fn here(self: &Arc<Self>) -> Arc<Self> {
         if !self.dialer.connects_each_runtime {
             return self.clone();
         }
@@ -132,20 +133,20 @@ impl Pool {
         pool
     }
 
-    /// Whether the server answers the handshake of a new connection. gRPC's libraries do that while all handlers are busy.
+    /// Opens a new connection, and closes it again. gRPC's libraries answer one while all handlers are busy.
     // Boxed so that HTTP/2 is compiled here, and not once more in each crate that calls it.
-    pub(crate) fn is_alive(&self) -> BoxFuture<'_, bool> {
-        Box::pin(async { self.dialer.open(&self.uri).await.is_ok() })
+    pub fn handshake(&self) -> BoxFuture<'_, Result<(), ConnectError>> {
+        Box::pin(async { self.dialer.open(&self.uri).await.map(drop) })
     }
 
-    /// Waits for a free stream.
+    /// Waits for a free stream. Without `pings`, somebody else watches the server, and the way to it is short.
     ///
     /// If no connection is open, this takes as long as the connect timeout at most. If all streams are taken,
     /// it waits without a limit, as gRPC's own clients do, and says so in the log.
     ///
     /// # Errors
     /// Fails if no connection is open and none could be opened.
-    pub async fn stream(self: &Arc<Self>, pings: Pings) -> Result<Stream, ConnectError> {
+    pub async fn stream(self: &Arc<Self>, pings: Option<Pings>) -> Result<Stream, ConnectError> {
         if let Ok(permit) = self.free.try_acquire()
             && let Some(stream) = self.take(permit, pings)
         {
@@ -154,7 +155,7 @@ impl Pool {
         Box::pin(self.wait(pings)).await
     }
 
-    async fn wait(self: &Arc<Self>, pings: Pings) -> Result<Stream, ConnectError> {
+    async fn wait(self: &Arc<Self>, pings: Option<Pings>) -> Result<Stream, ConnectError> {
         let mut before = self.open.lock().failures;
         // Created once, outside the loop: the semaphore is fair, so the call keeps its place in the queue.
         let mut permit = pin!(self.free.acquire());
@@ -202,7 +203,7 @@ impl Pool {
     }
 
     /// Takes a stream for a permit. `None` if the permit belonged to a connection that has ended.
-    fn take(self: &Arc<Self>, permit: SemaphorePermit<'_>, pings: Pings) -> Option<Stream> {
+    fn take(self: &Arc<Self>, permit: SemaphorePermit<'_>, pings: Option<Pings>) -> Option<Stream> {
         permit.forget();
         let mut open = self.open.lock();
         loop {
@@ -255,7 +256,7 @@ impl Pool {
     ///
     /// # Errors
     /// Fails if no connection is open, and an attempt to open one has failed since.
-    fn open_another(self: &Arc<Self>, before: &mut u64, pings: Pings) -> Result<(), ConnectError> {
+    fn open_another(self: &Arc<Self>, before: &mut u64, pings: Option<Pings>) -> Result<(), ConnectError> {
         let mut open = self.open.lock();
         self.retire(&mut open, |shared| !shared.connection.is_open());
         for shared in &mut open.connections {
@@ -281,12 +282,13 @@ impl Pool {
     }
 
     /// Starts to open a connection, unless one is being opened.
-    fn start_opening(self: &Arc<Self>, mut open: MutexGuard<'_, Open>, pings: Pings) {
+    fn start_opening(self: &Arc<Self>, mut open: MutexGuard<'_, Open>, pings: Option<Pings>) {
         if !std::mem::replace(&mut open.opening, true) {
             // A runtime that shuts down drops the task at once, and that needs the lock.
             drop(open);
-            let error = Some(ConnectError("the async runtime is shutting down".into()));
-            self.dialer.tasks.spawn(Opening { pool: self.clone(), error }.run(pings));
+            let error = Some(ConnectError::new("the async runtime is shutting down"));
+            let opening = Opening { pool: self.clone(), error };
+            self.dialer.tasks.spawn(self.dialer.closer.until_closed(opening.run(pings)));
         }
     }
 
@@ -314,7 +316,7 @@ struct Opening {
 
 impl Opening {
     /// Opens the connection and drives it until it ends.
-    async fn run(mut self, pings: Pings) {
+    async fn run(mut self, pings: Option<Pings>) {
         self.error = None;
         let pool = Arc::downgrade(&self.pool);
         let (connection, driver) = match self.pool.dialer.open(&self.pool.uri).await {
@@ -362,7 +364,7 @@ impl Drop for Opening {
 /// Drives a connection until it ends. A `further` connection, one beside others, is closed when it is idle.
 async fn drive(
     driver: Driver,
-    pings: Pings,
+    pings: Option<Pings>,
     pool: &Weak<Pool>,
     which: &Weak<Connection>,
     further: bool,
@@ -406,9 +408,25 @@ impl Stream {
         };
         request.headers_mut().insert(USER_AGENT, agent);
         let connection = self.connection.clone();
+        connection.check_headers(&request)?;
+        let reply = connection.send(request, self).map_err(NotSent::or_other)?;
+        Ok(reply.map(|reply| Ok(reply?.map(Body::new))))
+    }
+
+    /// Sends the request of somebody else as it is, and leaves all judgement to the server.
+    pub fn pass_on(
+        self,
+        request: Request<Body>,
+    ) -> Result<impl Future<Output = Result<Response<ReplyBody>, h2::Error>> + Send, h2::Error> {
+        let connection = self.connection.clone();
+        // Its caller may cancel it at any time.
+        connection.cancels.lock().total += 1;
         connection.send(request, self)
     }
 }
+
+/// The body of a reply. It keeps its stream, and the task that sends the rest of the request.
+pub type ReplyBody = ReceivedBody<(Option<AbortOnDropHandle<()>>, Stream)>;
 
 impl Drop for Stream {
     fn drop(&mut self) {
@@ -436,7 +454,7 @@ mod tests {
             let limits = CancelLimits { per_second: 1, renew_after: 1 };
             let dialer = Dialer::new(None, Duration::from_secs(60), limits, Arc::default());
             let pool = Arc::new(Pool::new(Uri::from_static("http://h:1"), dialer));
-            let failed = pool.stream(Pings::Allowed).now_or_never().unwrap();
+            let failed = pool.stream(None).now_or_never().unwrap();
             done.send(failed.map(drop).unwrap_err().to_string()).unwrap();
         });
         let failed = is_done.recv_timeout(Duration::from_secs(10)).unwrap();
@@ -462,8 +480,8 @@ mod tests {
         let limits = CancelLimits { per_second: 1, renew_after: 1 };
         let dialer = Dialer::new(Some(dial), Duration::from_secs(60), limits, Arc::default());
         let pool = Arc::new(Pool::new(Uri::from_static("http://h:1"), dialer));
-        let first = pool.stream(Pings::Allowed).await.unwrap();
-        let second = pool.wait(Pings::Allowed).await.unwrap();
+        let first = pool.stream(None).await.unwrap();
+        let second = pool.wait(None).await.unwrap();
         assert!(Arc::ptr_eq(&first.connection, &second.connection));
         tokio::task::yield_now().await;
         assert_eq!(opened.lock().len(), 1);
@@ -484,12 +502,12 @@ mod tests {
         let limits = CancelLimits { per_second: 1, renew_after: 1 };
         let dialer = Dialer::new(Some(dial), Duration::from_secs(60), limits, Arc::default());
         let pool = Arc::new(Pool::new(Uri::from_static("http://h:1"), dialer));
-        let first = pool.stream(Pings::Allowed).await.unwrap();
+        let first = pool.stream(None).await.unwrap();
         let mut server = servers.recv().await.unwrap();
         let one_stream = [0, 0, 6, 4, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 1];
         server.write_all(&one_stream).await.unwrap();
         sleep(Duration::from_millis(1)).await;
-        let second = pool.stream(Pings::Allowed).await.unwrap();
+        let second = pool.stream(None).await.unwrap();
         assert!(!Arc::ptr_eq(&first.connection, &second.connection));
     }
 }

@@ -31,6 +31,10 @@ pub struct Settings {
     pub(crate) max_header_bytes: Option<u32>,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the server does not speak HTTP/2")]
+pub struct NotHttp2;
+
 /// The bytes of the first frame, as far as they have arrived.
 #[derive(Debug, Default)]
 struct FirstFrame(Vec<u8>);
@@ -38,12 +42,12 @@ struct FirstFrame(Vec<u8>);
 impl FirstFrame {
     /// Adds bytes. Returns the settings once the frame is complete, or an error if it is not a SETTINGS
     /// frame.
-    fn feed(&mut self, bytes: &[u8]) -> Option<Result<Settings, &'static str>> {
+    fn feed(&mut self, bytes: &[u8]) -> Option<Result<Settings, NotHttp2>> {
         self.0.extend_from_slice(bytes);
         let &[a, b, c, kind, flags, ..] = self.0.first_chunk::<FRAME_HEADER>()?;
         let length = u32::from_be_bytes([0, a, b, c]) as usize;
         if kind != SETTINGS || flags != 0 || length > MAX_FRAME_SIZE || !length.is_multiple_of(6) {
-            return Some(Err("the server does not speak HTTP/2"));
+            return Some(Err(NotHttp2));
         }
         let payload = self.0.get(FRAME_HEADER..FRAME_HEADER + length)?;
         let mut settings = Settings::default();

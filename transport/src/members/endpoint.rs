@@ -26,7 +26,6 @@ use wardkeep_balance::{
 };
 use wardkeep_proto::{
     attempt::LocalNode,
-    causes::chain,
     checked::Checked,
     headers::{LOAD, find_header},
     sync::Mutex,
@@ -83,7 +82,7 @@ pub struct Endpoint {
     /// Set if it speaks plain HTTP.
     pub http_server: Option<Arc<dyn HttpServer>>,
     /// If the member's address is invalid, this is the reason.
-    pool: Result<Arc<Pool>, Arc<str>>,
+    pool: Result<Arc<Pool>, ConnectError>,
     channel_shared: ChannelShared,
     /// Counts the headers of its replies, and the further parts of those that are passed on as they come.
     pub signs_of_life: AtomicU64,
@@ -116,7 +115,7 @@ impl Endpoint {
     pub(crate) fn new(member: &Member, custom: Option<AnyChannel>, channel_shared: &ChannelShared) -> Self {
         // gRPC's own clients send this authority over a Unix socket.
         let uri = if member.socket().is_some() { "http://localhost" } else { &member.uri };
-        let uri = address(uri).map_err(|e| chain(&e).into());
+        let uri = address(uri).map_err(ConnectError::new);
         let http_server = match (&channel_shared.connect_http, &uri) {
             (Some(connect), Ok(uri)) if custom.is_none() && !member.is_listed && !member.is_node => {
                 Some(connect(member, channel_shared.dialer.for_member(member, uri).into_connect(uri.clone())))
@@ -154,15 +153,15 @@ impl Endpoint {
     /// # Errors
     /// Fails if no connection to the member can be opened.
     pub(crate) async fn stream(&self) -> Result<Stream, ConnectError> {
-        let pool = self.pool.as_ref().map_err(|why| ConnectError(why.clone()))?;
+        let pool = self.pool.as_ref().map_err(Clone::clone)?;
         let pings = if self.is_node() { Pings::Quick } else { Pings::Allowed };
-        pool.here().stream(pings).await
+        pool.here().stream(Some(pings)).await
     }
 
     /// Whether the member answers the handshake of a new connection.
     pub async fn is_alive(&self) -> bool {
         let Ok(pool) = &self.pool else { return false };
-        self.http_server.is_some() || pool.is_alive().await
+        self.http_server.is_some() || pool.handshake().await.is_ok()
     }
 
     /// Tries to connect if the member has been asked since the last check, and has not replied. A hedge mostly wins before an
@@ -225,7 +224,7 @@ impl Endpoint {
         loop {
             let is_given_up = self.health.lock().reported == Condition::Unhealthy;
             if is_given_up && tokio::time::timeout(HANDSHAKE_WITHIN, self.is_alive()).await != Ok(true) {
-                return ConnectError("it is listed as dead, and takes no new connection".into());
+                return ConnectError::new("it is listed as dead, and takes no new connection");
             }
             // `self` has the sender.
             _ = suspicions.changed().await;

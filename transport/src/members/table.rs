@@ -208,6 +208,10 @@ pub struct Source {
 
 #[cfg(test)]
 mod tests {
+    use tokio::{
+        io::{AsyncReadExt as _, AsyncWriteExt as _},
+        net::TcpListener,
+    };
     use wardkeep_balance::{
         endpoint::{PickContext, Sample},
         policy::{HedgingLimits, ReplicationPolicy},
@@ -455,6 +459,27 @@ mod tests {
         assert!(!suspicions.has_changed().unwrap() && !is_suspected(&link));
         members.replace(vec![member("b")]);
         assert!(suspicions.has_changed().unwrap() && is_suspected(&link));
+    }
+
+    #[tokio::test]
+    async fn a_session_leaves_a_member_that_is_listed_as_dead_unless_that_takes_a_connection() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let member = Member { uri: format!("http://{}", listener.local_addr().unwrap()), ..member("a") };
+        let members = members([Member { ready: false, ..member }]);
+        let link = order(&members, "/a.B/C").remove(0);
+
+        let drains = async {
+            let (mut connection, _) = listener.accept().await.unwrap();
+            connection.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).await.unwrap();
+            _ = connection.read_to_end(&mut Vec::new()).await;
+        };
+        tokio::select! {
+            biased;
+            error = link.until_dead() => panic!("{error}"),
+            () = drains => {}
+        }
+        // Now only the kernel accepts its connections.
+        assert!(link.until_dead().await.to_string().contains("listed as dead"));
     }
 
     #[test]

@@ -108,7 +108,7 @@ impl Upstream {
 
     /// Ends all requests in progress, and all later ones.
     pub fn close(&self) {
-        self.pool.closed.cancel();
+        self.pool.closer.close();
     }
 
     /// Sends a request, and returns the reply to its call. Dropping either cancels the request. `on_resend` is called if a safe

@@ -22,7 +22,7 @@ use tokio::{
     runtime::{self, Handle},
     time::Instant,
 };
-use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use tokio_util::task::AbortOnDropHandle;
 use tower::BoxError;
 use wardkeep_proto::{
     hooked_io::{Hooked, IgnoreClosed},
@@ -31,6 +31,7 @@ use wardkeep_proto::{
 };
 
 use super::{Connect, driver::Driver, request::Upload};
+use crate::connection::Closer;
 
 /// No server closes a connection for being idle this long.
 const JUST_USED: Duration = Duration::from_millis(20);
@@ -57,7 +58,7 @@ pub(super) struct Pool {
     idle: Mutex<Vec<Idle>>,
     /// The requests of HTTP/2 share one for each runtime.
     shared: tokio::sync::Mutex<Vec<Http2>>,
-    pub(super) closed: CancellationToken,
+    pub(super) closer: Closer,
 }
 
 struct Http1 {
@@ -102,8 +103,8 @@ impl Http1 {
 
 impl Pool {
     pub(super) fn new(connect: Connect) -> Arc<Self> {
-        let (idle, shared, closed) = Default::default();
-        Arc::new(Self { connect, idle, shared, closed })
+        let (idle, shared, closer) = Default::default();
+        Arc::new(Self { connect, idle, shared, closer })
     }
 
     /// Closes the connections that have been idle for so long.
@@ -114,11 +115,6 @@ impl Pool {
     /// Opens a connection, and speaks nothing on it.
     pub(super) async fn open(&self) -> Result<Box<dyn Io>, BoxError> {
         (self.connect)().await
-    }
-
-    fn until_closed(&self, connection: impl Future + Send + 'static) -> BoxFuture<'static, ()> {
-        // Its errors are those of its requests. Each poll locks the token, so threads must not share one.
-        Box::pin(self.closed.child_token().run_until_cancelled_owned(connection.map(drop)).map(drop))
     }
 
     pub(super) async fn http1(self: &Arc<Self>, reuse: Reuse) -> Result<Connection, BoxError> {
@@ -161,7 +157,7 @@ impl Pool {
             // A program that prints a stray line among its headers still gets its page through, as with nginx.
             builder.ignore_invalid_headers_in_responses(true);
             let (sender, connection) = builder.handshake(socket).await?;
-            let driver = Driver::new(self.until_closed(connection.with_upgrades()));
+            let driver = Driver::new(Box::pin(self.closer.until_closed(connection.with_upgrades())));
             Ok(Box::new(Http1 { sender, driver, runtime: Handle::current().id() }))
         })
     }
@@ -186,7 +182,7 @@ impl Pool {
             builder.max_header_list_size(MAX_BUFFER_BYTES as u32);
             let (sender, connection) = builder.handshake(TokioIo::new(self.open().await?)).await?;
             let runtime = Handle::current();
-            let task = AbortOnDropHandle::new(runtime.spawn(self.until_closed(connection)));
+            let task = AbortOnDropHandle::new(runtime.spawn(self.closer.until_closed(connection)));
             Ok(Http2 { sender, _task: Arc::new(task), runtime: runtime.id() })
         })
     }

@@ -5,11 +5,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::time::timeout;
+use tokio::time::Instant;
 use wardkeep_transport::line::Line;
 
 use super::{CallInProgress, Copies, Lease};
-use crate::overload::{LONGEST_QUEUE, QueueFull};
+use crate::overload::QueueFull;
 
 pub(in crate::serving) enum Choice {
     Leased(Lease),
@@ -41,31 +41,25 @@ impl Copies {
             let (call, left) = call();
             self.lease(tried, call, left, turn)
         };
-        let is_too_long = line.waiting() >= LONGEST_QUEUE;
-        let waiting = async {
-            loop {
-                let chosen = line.wait(&self.worker_freed, || match choose(Turn::FirstIn(&line)) {
-                    Some(Choice::WaitIn(same, _)) if Arc::ptr_eq(&same, &line) => None,
-                    other => Some(other),
-                });
-                match chosen.await? {
-                    Choice::Leased(lease) => return Some(lease),
-                    Choice::WaitIn(other, _) => line = other,
-                }
+        let queue = self.queue.lock().clone().filter(|_| patience.is_none());
+        let max_wait = queue.as_ref().map(|queue| queue.settings.enforced_max_wait());
+        let (began, longest) = (Instant::now(), max_wait.or(patience).unwrap_or_default());
+        loop {
+            let take = || match choose(Turn::FirstIn(&line)) {
+                Some(Choice::WaitIn(same, _)) if Arc::ptr_eq(&same, &line) => None,
+                other => Some(other),
+            };
+            let waited = line.wait(&self.worker_freed, longest.saturating_sub(began.elapsed()), take).await;
+            let chosen = match waited {
+                Some(chosen) => chosen,
+                None if let Some(queue) = &queue => return Err(queue.refuse()),
+                None => choose(Turn::Overdue),
+            };
+            match chosen {
+                Some(Choice::Leased(lease)) => return Ok(Some(lease)),
+                Some(Choice::WaitIn(other, _)) => line = other,
+                None => return Ok(None),
             }
-        };
-
-        if let Some(patience) = patience {
-            if !is_too_long && let Ok(lease) = timeout(patience, waiting).await {
-                return Ok(lease);
-            }
-            let Some(Choice::Leased(lease)) = choose(Turn::Overdue) else { return Ok(None) };
-            return Ok(Some(lease));
         }
-        let Some(queue) = self.queue.lock().clone() else { return Ok(None) };
-        if is_too_long {
-            return Err(queue.refuse());
-        }
-        timeout(queue.settings.enforced_max_wait(), waiting).await.map_err(|_| queue.refuse())
     }
 }

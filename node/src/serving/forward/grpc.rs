@@ -24,13 +24,14 @@ use wardkeep_proto::{
     headers::{self, GRPC_STATUS, find_header, remove_header},
     protocol::http::message::{Begun, append},
 };
+use wardkeep_transport::connection::ReplyBody;
 
 use super::{Forward, Forwarding, Payload, callers_fault};
 use crate::serving::{
     copies::{Copies, Lease},
     frozen::until_stream_is_lost,
     headers::{are_odd, prepare, remove_odd_details},
-    upstream::{Fault, ReplyBody},
+    upstream::{self, Fault},
 };
 
 /// Longest reply that is held back until it is complete, in bytes.
@@ -61,7 +62,10 @@ impl Forward {
 
 /// Sends a call to the newest copy, and counts nothing.
 async fn ask_newest(copies: Arc<Copies>, request: Request<Body>) -> Response<Body> {
-    let ask = async { copies.newest()?.upstream.connection().await.ok()?.send(request).await.ok() };
+    let ask = async {
+        let stream = copies.newest()?.upstream.pool().stream(None).await.ok()?;
+        upstream::send(stream, request).await.ok()
+    };
     ask.await.map_or_else(|| Status::unavailable("no copy answers").into_http(), |reply| reply.map(Body::new))
 }
 
@@ -117,10 +121,9 @@ impl GrpcRequest {
     /// Sends the call to one copy, and waits for the headers of its reply.
     async fn send_head(&mut self, call: &Forwarding, lease: &Lease) -> Result<Response<ReplyBody>, Fault> {
         let upstream = &lease.copy.endpoint.upstream;
-        let connection = match self.method {
-            Some(method) if method.client_streaming => upstream.connection_for_upload().await?,
-            _ => upstream.connection().await?,
-        };
+        let is_upload = self.method.is_some_and(|method| method.client_streaming);
+        let pool = if is_upload { upstream.pool_for_upload() } else { upstream.pool() };
+        let stream = pool.stream(None).await?;
         let reply = {
             let mut request = Request::new(match &mut self.messages {
                 Messages::One(bytes) => Body::new(Full::new(bytes.clone())),
@@ -132,7 +135,7 @@ impl GrpcRequest {
             if let Some(left) = call.context.remaining() {
                 request.headers_mut().insert(headers::GRPC_TIMEOUT, format_timeout(left));
             }
-            connection.send(request)
+            upstream::send(stream, request)
         };
         let mut reply = reply.await?;
         check_head(&mut reply).map(|()| reply)
