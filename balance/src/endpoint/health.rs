@@ -255,7 +255,7 @@ impl MemberHealth {
 
     /// What a call needs to know to choose its members.
     pub fn look(&self, PickContext { method, repeatable, at }: PickContext) -> EndpointSnapshot {
-        let is_stale = self.is_stale(at);
+        let (is_stale, is_full) = (self.is_stale(at), self.occupancy.is_full());
         let class = match self.standing(at) {
             Standing::Probation => Class::OnProbation,
             _ if self.reported != Condition::Healthy => Class::Suspected,
@@ -265,6 +265,8 @@ impl MemberHealth {
                 Class::Probe
             }
             Standing::Good => Class::Good,
+            // The probe would wait, and all other calls behind it.
+            Standing::ProbeDue if is_full => Class::OnProbation,
             Standing::ProbeDue if repeatable || self.may_be_probed_by_sent_once(at) => Class::Probe,
             Standing::ProbeDue => Class::Suspected,
         };
@@ -273,7 +275,7 @@ impl MemberHealth {
         let own = own.filter(|it| !is_stale && at.saturating_sub(it.seen_at) < STALE_AFTER);
         EndpointSnapshot {
             class,
-            is_full: self.occupancy.is_full(),
+            is_full,
             workers: self.occupancy.workers(),
             in_flight: self.occupancy.open(),
             load: self.occupancy.load(at, self.is_silent),
@@ -425,6 +427,7 @@ impl MemberHealth {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::load::Departure;
 
     const MS: Duration = Duration::from_millis(1);
     const NOW: Duration = Duration::from_secs(100);
@@ -435,6 +438,20 @@ mod tests {
             track.record(NOW, 0, sample);
         }
         track
+    }
+
+    #[test]
+    fn a_member_whose_workers_losers_hold_is_probed_only_when_it_has_reacted() {
+        for failures in [0, 3] {
+            let mut member = track(vec![Sample::Failed(MS); failures]);
+            member.occupancy.declared = Some(1);
+            member.occupancy.begin(NOW);
+            member.occupancy.end(NOW + MS, NOW, Departure::Abandoned);
+            let later = PickContext { method: 0, repeatable: true, at: NOW + MAX_PROBATION };
+            assert_ne!(member.look(later).class, Class::Probe);
+            member.occupancy.release(NOW);
+            assert_eq!(member.look(later).class, Class::Probe);
+        }
     }
 
     #[test]

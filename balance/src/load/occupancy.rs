@@ -256,7 +256,7 @@ impl Occupancy {
     /// `None` unless it has a limit.
     pub fn places(&self, now: Duration) -> Option<Places> {
         let all = self.limit()?;
-        Some(Places { all, free: if self.is_full() { 0 } else { all.saturating_sub(self.busy(now)) } })
+        Some(Places { all, free: all.saturating_sub(self.busy(now)) })
     }
 
     /// See [`PATIENCE`].
@@ -265,7 +265,8 @@ impl Occupancy {
     }
 
     fn busy(&self, now: Duration) -> usize {
-        self.open.len() + self.cancelled.iter().filter(|request| request.end > now).count()
+        let cancelled = self.cancelled.iter().filter(|request| request.end > now).count();
+        self.open.len() + cancelled.max(self.holding.len())
     }
 
     /// The free workers among those that are declared, or that requests have lately proven.
@@ -286,7 +287,6 @@ impl Occupancy {
     /// The free workers for hedges. Those go by all that it has ever shown, because they are rare where proofs are.
     pub fn room(&self, now: Duration) -> usize {
         match self.free_as_remembered(now) {
-            _ if self.is_full() => 0,
             // Its sessions cannot use a worker that stays free at another server.
             1 if self.has_sessions => 0,
             free => free,
@@ -389,7 +389,7 @@ mod tests {
             let mut server = Occupancy::new(Some(workers));
             server.begin(MS);
             assert_eq!(server.end(MS * 2, MS, Departure::Abandoned), holds);
-            assert_eq!(server.is_full(), holds);
+            assert_eq!((server.is_full(), server.free(MEMORY) == 0), (holds, holds));
             server.release(MS);
             assert!(!server.is_full());
         }

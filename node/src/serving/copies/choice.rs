@@ -186,7 +186,8 @@ impl State {
         let Some(avoidance) = self.avoidance else { return Condition::Well };
         // A call that had to wait for another would say nothing about the copy.
         let is_due = self.tested_at.is_none_or(|at| now.instant >= at + avoidance.pause)
-            && self.calls.values().all(|call| call.streams);
+            && self.calls.values().all(|call| call.streams)
+            && !self.routing.occupancy.is_full();
         if may_test && is_due {
             Condition::DueForTest
         } else if avoidance.helps_out {
