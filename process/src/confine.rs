@@ -16,11 +16,12 @@ use procfs::{
 use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
 use socket2::{Domain, Socket, Type};
 use tokio::{task::spawn_blocking, time::sleep};
+use wardkeep_server::sock_diag::listeners_on_all_addresses;
 
 /// Between two looks while the program starts.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 
-/// Later workers may open sockets of their own. A look reads all connections of the machine, so the pause doubles up to this.
+/// Later workers may open sockets of their own. The pause between two looks doubles up to this.
 const LONGEST_PAUSE: Duration = Duration::from_mins(1);
 
 /// Confines the sockets at a port for as long as it is polled. After each look, `note` gets what is wrong.
@@ -59,13 +60,7 @@ fn listens_on_all_addresses(port: u16) -> bool {
 }
 
 fn confine(port: u16, group: i32) -> io::Result<()> {
-    let is_open = |it: &TcpNetEntry| {
-        it.state == TcpState::Listen
-            && it.local_address.port() == port
-            && it.local_address.ip().is_unspecified()
-    };
-    let sockets = procfs::net::tcp().into_iter().chain(procfs::net::tcp6()).flatten();
-    let mut open = Vec::from_iter(sockets.filter(is_open).map(|it| it.inode));
+    let mut open = listeners_on_all_addresses(port).unwrap_or_else(|_| listeners_in_proc(port));
     if open.is_empty() {
         return Ok(());
     }
@@ -87,6 +82,17 @@ fn confine(port: u16, group: i32) -> io::Result<()> {
         }
     }
     if open.is_empty() { Ok(()) } else { Err(io::Error::other("none of its processes shows the socket")) }
+}
+
+/// The port must not stay open in a sandbox without netlink. With many connections, this takes a large part of a second.
+fn listeners_in_proc(port: u16) -> Vec<u64> {
+    let is_open = |it: &TcpNetEntry| {
+        it.state == TcpState::Listen
+            && it.local_address.port() == port
+            && it.local_address.ip().is_unspecified()
+    };
+    let sockets = procfs::net::tcp().into_iter().chain(procfs::net::tcp6()).flatten();
+    sockets.filter(is_open).map(|it| it.inode).collect()
 }
 
 fn tie_to_loopback(process: &Process, file: i32) -> io::Result<()> {

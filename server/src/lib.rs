@@ -70,6 +70,8 @@ pub mod redact;
 mod reflection;
 pub mod secrets;
 pub mod services;
+#[doc(hidden)]
+pub mod sock_diag;
 mod streams;
 #[doc(hidden)]
 pub mod systemd;

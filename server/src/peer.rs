@@ -2,25 +2,24 @@
 //! told apart by their user. On Linux, the kernel knows the user of a connection (sock_diag(7)).
 
 use std::{
-    io::{self, Read as _, Write as _},
+    io,
     net::{IpAddr, Ipv6Addr, SocketAddr},
     time::Duration,
 };
 
-use netlink_packet_core::{NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
 use netlink_packet_sock_diag::{
-    SockDiagMessage,
-    constants::{AF_INET, AF_INET6, IPPROTO_TCP, TCP_ESTABLISHED, TCP_LISTEN, TCP_SYN_RECV},
-    inet::{ExtensionFlags, InetRequest, InetResponseHeader, SocketId, StateFlags},
+    constants::{TCP_ESTABLISHED, TCP_LISTEN, TCP_SYN_RECV},
+    inet::InetResponseHeader,
 };
 use nix::unistd::geteuid;
-use socket2::{Socket, Type};
 use tokio::{net::TcpStream, time::timeout};
 use tower::{BoxError, ServiceExt as _, retry::backoff::Backoff as _, service_fn};
 use wardkeep_proto::{
     endpoint::{reconnect_backoff, tcp_connector},
     tls::{Connector, boxed},
 };
+
+use crate::sock_diag::socket_end;
 
 /// The first and the longest pause between two checks whether a connection has been accepted.
 const POLL_PAUSES: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(100));
@@ -126,40 +125,6 @@ pub async fn accepted_by(stream: &TcpStream) -> io::Result<Option<u32>> {
             }
             Some(_) => return Err(io::ErrorKind::ConnectionReset.into()),
         }
-    }
-}
-
-/// Asks the kernel about the other end of a local connection. Its inode is 0 if no program owns it: not yet, or no longer.
-fn socket_end(local: &SocketAddr, remote: &SocketAddr) -> Option<InetResponseHeader> {
-    let socket_id = SocketId {
-        source_address: remote.ip().to_canonical(),
-        source_port: remote.port(),
-        destination_address: local.ip().to_canonical(),
-        destination_port: local.port(),
-        interface_id: 0,
-        // Any cookie.
-        cookie: [0xff; 8],
-    };
-    let mut request = NetlinkMessage::from(SockDiagMessage::InetRequest(InetRequest {
-        family: if socket_id.source_address.is_ipv4() { AF_INET } else { AF_INET6 },
-        protocol: IPPROTO_TCP,
-        extensions: ExtensionFlags::empty(),
-        states: StateFlags::all(),
-        socket_id,
-    }));
-    request.header.flags = NLM_F_REQUEST;
-    request.finalize();
-    let mut buffer = [0; 512];
-    request.serialize(&mut buffer);
-
-    let mut kernel =
-        Socket::new(libc::AF_NETLINK.into(), Type::DGRAM, Some(libc::NETLINK_SOCK_DIAG.into())).ok()?;
-    kernel.set_read_timeout(Some(Duration::from_millis(100))).ok()?;
-    kernel.write_all(&buffer[..request.buffer_len()]).ok()?;
-    let length = kernel.read(&mut buffer).ok()?;
-    match NetlinkMessage::deserialize(&buffer[..length]).ok()?.payload {
-        NetlinkPayload::InnerMessage(SockDiagMessage::InetResponse(answer)) => Some(answer.header),
-        _ => None,
     }
 }
 
