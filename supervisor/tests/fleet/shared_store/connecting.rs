@@ -33,7 +33,8 @@ const CERTIFICATES: &str = r#"
     sign outsider db.example team -extfile leaf.ext && cat team.crt >>outsider.crt
     sign clients clients root -extfile clients.ext
     sign misused localhost clients && cat clients.crt >>misused.crt
-    openssl req -new $key -keyout pinned.key -subj /CN=pinned | openssl x509 -req -signkey pinned.key -extfile leaf.ext -out pinned.crt
+    openssl req -new $key -keyout pinned.key -subj /CN=pinned -out pinned.csr
+    openssl x509 -req -in pinned.csr -signkey pinned.key -extfile leaf.ext -out pinned.crt
     sign by_pinned localhost pinned
     sign client by_certificate root
     echo 'localhost:*:*:by_password:p@ss' >pgpass
