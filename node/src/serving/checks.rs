@@ -1,6 +1,11 @@
 //! What a copy of either kind needs while it runs: checks, time limits, and time for its last calls.
 
-use std::{net::SocketAddr, pin::pin, sync::Arc, time::Duration};
+use std::{
+    net::SocketAddr,
+    pin::pin,
+    sync::{Arc, LazyLock},
+    time::Duration,
+};
 
 use futures_util::FutureExt as _;
 use tokio::{
@@ -133,9 +138,9 @@ impl Checks {
         let unhealthy = |fault| self.endpoint.note(Event::CheckFailed(fault));
         let mut calls_before = 0;
         loop {
-            // A new connection, as the next call may need one. It runs on the control loop's runtime: that of the
+            // For gRPC, a new connection, as the next call may need one. It runs on the control loop's runtime: that of the
             // calls may be stuck.
-            let upstream = Upstream::new(self.endpoint.upstream.address.clone());
+            let upstream = LazyLock::new(|| Upstream::new(self.endpoint.upstream.address.clone()));
             let known = self.endpoint.state().offer.clone();
             let gate = self.endpoint.state().health.gate().cloned();
             let is_gated = gate.is_some();

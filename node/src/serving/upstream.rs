@@ -204,7 +204,8 @@ impl Upstream {
     /// A connection that no other call uses, unless there are too many. A stream of requests that its handler does not
     /// read fills the window of the whole connection in many servers.
     pub(super) fn pool_for_upload(&self) -> Arc<Pool> {
-        let (here, mut uploads) = (Handle::current().id(), self.uploads.lock());
+        let here = Handle::current().id();
+        let mut uploads = self.uploads.lock();
         let own = || uploads.iter().filter(|(runtime, _)| *runtime == here).map(|(_, pool)| pool);
         // The list has one reference, and each call another.
         if let Some(least_used) = own().min_by_key(|pool| Arc::strong_count(pool))

@@ -41,9 +41,13 @@ impl Copies {
             let (call, left) = call();
             self.lease(tried, call, left, turn)
         };
-        let queue = self.queue.lock().clone().filter(|_| patience.is_none());
-        let max_wait = queue.as_ref().map(|queue| queue.settings.enforced_max_wait());
-        let (began, longest) = (Instant::now(), max_wait.or(patience).unwrap_or_default());
+        // Without a patience, the ward's queue sets the time, and refuses the call after it.
+        let queue = if patience.is_none() { self.queue.lock().clone() } else { None };
+        let longest = match &queue {
+            Some(queue) => queue.settings.enforced_max_wait(),
+            None => patience.unwrap_or_default(),
+        };
+        let began = Instant::now();
         loop {
             let take = || match choose(Turn::FirstIn(&line)) {
                 Some(Choice::WaitIn(same, _)) if Arc::ptr_eq(&same, &line) => None,
