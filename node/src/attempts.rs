@@ -14,7 +14,7 @@ use std::{
     sync::{
         Arc, MutexGuard, OnceLock,
         atomic::{
-            AtomicU8, AtomicU64,
+            AtomicBool, AtomicU8, AtomicU64,
             Ordering::{Relaxed, SeqCst},
         },
     },
@@ -157,6 +157,7 @@ pub(crate) struct Attempt {
     busy: AtomicU64,
     /// A [`v1::AttemptOutcome`].
     outcome: AtomicU8,
+    has_lost: AtomicBool,
     pub(crate) notes: Mutex<Notes>,
     /// Those of the replica that works on it, until it has lost.
     pub(crate) losers: Mutex<Option<Arc<Losers>>>,
@@ -175,12 +176,17 @@ impl Attempt {
 
     /// Another attempt has won. Returns whether this one runs on.
     pub(crate) fn lose(&self) -> bool {
+        self.has_lost.store(true, SeqCst);
         let mut run_on = self.run_on.lock();
         let is_in_handler = self.stage.load(SeqCst) == RUNNING && self.outcome.load(Relaxed) == 0;
         if is_in_handler && let Some(losers) = self.losers.lock().take() {
             *run_on = losers.lost(Instant::now());
         }
         run_on.is_some()
+    }
+
+    pub(crate) fn has_lost(&self) -> bool {
+        self.has_lost.load(SeqCst)
     }
 
     /// The handler has returned a reply, or an error.

@@ -85,8 +85,8 @@ impl Call {
             (None, Some(interceptor)) => interceptor.serve(&self.live, request),
             (None, None) => self.live.service.serve(request),
         }));
-        let (turn, interruption) = Default::default();
-        Handler { call: self, serving, guard: Some(guard), turn, interruption }
+        let turn = (!self.live.forwards()).then(Turn::default);
+        Handler { call: self, serving, guard: Some(guard), turn, interruption: Interruption::default() }
     }
 
     /// Makes the response from what the handler has returned.
@@ -196,7 +196,8 @@ pub(crate) struct Handler {
     serving: Option<Contained<BoxFuture<'static, Response<Body>>>>,
     /// `None` once the response has it.
     guard: Option<CallGuard>,
-    turn: Turn,
+    /// `None` for a program's call. The node computes nothing for that, so a poll is long only if its thread was interrupted.
+    turn: Option<Turn>,
     interruption: Interruption,
 }
 
@@ -212,13 +213,15 @@ impl Handler {
             return Poll::Ready(None);
         }
         let (turns, permit) = (&call.incarnation().home.turns, guard.permit.as_ref());
-        if turn.poll_begin(turns, cx).is_ready() {
+        if turn.as_mut().is_none_or(|turn| turn.poll_begin(turns, cx).is_ready()) {
             let begun = Instant::now();
             let polled = Tracked::poll(guard.progress.tracked.as_deref(), cx, |cx| serving.poll_unpin(cx));
             let took = begun.elapsed();
             call.worked(took);
             call.timing.polled(begun, took, polled.is_ready());
-            turn.end(turns, took);
+            if let Some(turn) = turn {
+                turn.end(turns, took);
+            }
             if let Poll::Ready(answered) = polled {
                 permit.inspect(|permit| permit.answered());
                 // The fence: replies of an aborted incarnation are dropped and counted.

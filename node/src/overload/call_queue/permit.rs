@@ -22,6 +22,8 @@ enum PermitState {
     Working,
     /// The handler has answered.
     Answered,
+    /// Another attempt of its call has won, so its caller has not given up.
+    Lost,
     /// It waits for its caller, who sends the request slowly.
     Paused,
     /// It does not count any more.
@@ -61,9 +63,18 @@ impl CallPermit {
 
     /// The handler has answered.
     pub(crate) fn answered(&self) {
+        self.stop_working(PermitState::Answered);
+    }
+
+    /// Another attempt of its call has won.
+    pub(crate) fn lost(&self) {
+        self.stop_working(PermitState::Lost);
+    }
+
+    fn stop_working(&self, next: PermitState) {
         let mut state = self.state.lock();
         if *state == PermitState::Working {
-            *state = PermitState::Answered;
+            *state = next;
         }
     }
 
@@ -80,7 +91,7 @@ impl CallPermit {
         let end = match state {
             PermitState::Working => End::Abandoned,
             PermitState::Answered => End::Answered,
-            PermitState::Paused => End::Other,
+            PermitState::Lost | PermitState::Paused => End::Other,
             PermitState::Ended => return,
         };
         let now = self.queue.now();

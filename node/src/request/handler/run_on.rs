@@ -18,11 +18,15 @@ impl Handler {
     pub(super) fn run_on(&mut self) -> bool {
         let Some(guard) = &self.guard else { return false };
         let Some(ticket) = &guard.registration.ticket else { return false };
-        if self.call.is_cancelled() {
-            return false;
-        }
-        if ticket.has_lost_here() {
+        let is_cancelled = self.call.is_cancelled();
+        if !is_cancelled && ticket.has_lost_here() {
             ticket.attempt.lose();
+        }
+        if let Some(permit) = guard.permit.as_ref().filter(|_| ticket.attempt.has_lost()) {
+            permit.lost();
+        }
+        if is_cancelled {
+            return false;
         }
         let Some(run) = ticket.attempt.run_on.lock().take() else { return false };
 
@@ -31,7 +35,7 @@ impl Handler {
             call: self.call.clone(),
             serving: self.serving.take(),
             guard: self.guard.take(),
-            turn: Default::default(),
+            turn: self.turn.take(),
             interruption: Default::default(),
         };
         let incarnation = self.call.incarnation().clone();

@@ -92,11 +92,17 @@ impl Caller {
     }
 
     pub async fn withdraw(&self, names: &[(Uuid, u32)]) -> Vec<v1::AttemptEnd> {
+        self.withdraw_losers(names, 0).await
+    }
+
+    /// So many of the attempts, from the first, have lost to another.
+    pub async fn withdraw_losers(&self, names: &[(Uuid, u32)], losers: usize) -> Vec<v1::AttemptEnd> {
         let attempts = names
             .iter()
             .map(|(id, attempt)| v1::AttemptRef { call_id: id.as_bytes().to_vec(), attempt: *attempt });
         let request = v1::WithdrawRequest { attempts: attempts.collect() };
-        let mut reply = self.call("/wardkeep.v1.Replica/Withdraw", &request, &[]).await;
+        let headers = [("wardkeep-losers", losers.to_string())];
+        let mut reply = self.call("/wardkeep.v1.Replica/Withdraw", &request, &headers).await;
         let mut data = BytesMut::new();
         while let Some(chunk) = reply.data().await {
             data.extend_from_slice(&chunk);

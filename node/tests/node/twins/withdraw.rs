@@ -229,3 +229,39 @@ async fn an_attempt_that_is_withdrawn_just_as_it_is_let_in_either_runs_or_does_n
     })
     .await;
 }
+
+/// Lets 30 calls pile up beside quick ones, and withdraws them. Returns whether the ward then limits its calls.
+async fn is_limited_after_withdrawals(have_lost: bool) -> bool {
+    let insides = Insides::default();
+    let mut is_limited = false;
+    with_caller(trouble(&insides), async |_, caller| {
+        let began = std::time::Instant::now();
+        for _ in 0..30 {
+            caller.end_of("quick", &[]).await.unwrap();
+        }
+        let long = began.elapsed() + Duration::from_millis(100);
+
+        let names = [(); 30].map(|()| (Uuid::now_v7(), 1));
+        let ends = names.map(|(id, attempt)| caller.end_of("forever", &named(id, attempt)));
+        insides.started.reaches(60).await;
+        tokio::time::sleep(long).await;
+        caller.withdraw_losers(&names, if have_lost { names.len() } else { 0 }).await;
+        futures_util::future::try_join_all(ends).await.unwrap();
+
+        let _open = [(); 10].map(|()| caller.end_of("gate", &[]));
+        insides.started.reaches(63).await;
+        let [id, attempt] = named(Uuid::now_v7(), 2);
+        let hedge = caller.end_of("quick", &[id, attempt, ("wardkeep-hedge", "1".to_owned())]).await.unwrap();
+        is_limited = text(&hedge, "grpc-status") != "0";
+        insides.gate.open();
+    })
+    .await;
+    is_limited
+}
+
+#[tokio::test]
+async fn callers_who_give_up_are_a_sign_of_overload_and_attempts_that_lose_are_none() {
+    assert!(!is_limited_after_withdrawals(true).await);
+    // An overload ends after a second without a sign of it, which a busy machine may need for the next calls.
+    within(async { while !is_limited_after_withdrawals(false).await {} }).await;
+}
