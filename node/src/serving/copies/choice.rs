@@ -209,15 +209,18 @@ impl State {
         }
     }
 
+    /// It may be suspected of slowness. A few hiccups in a row do that, and that is when the others need it for their hedges.
     fn is_well(&self, now: Now) -> bool {
-        let is_suspected = self.avoidance.is_some()
-            || self.health.is_silent()
-            || self.routing.standing(now.elapsed) != Standing::Good;
-        self.condition(now, None, false) == Condition::Well && !is_suspected && !self.is_withheld
+        self.condition(now, None, false) == Condition::Well
+            && self.routing.standing(now.elapsed) == Standing::Good
+            && !self.health.is_silent()
+            && !self.is_withheld
     }
 
     fn has_free_worker(&self, now: Now) -> bool {
-        self.routing.occupancy.free_as_remembered(now.elapsed) > 0 && self.is_well(now)
+        self.routing.occupancy.free_as_remembered(now.elapsed) > 0
+            && self.avoidance.is_none()
+            && self.is_well(now)
     }
 
     fn room(&self, now: Now) -> usize {
