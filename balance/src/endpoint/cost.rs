@@ -7,7 +7,7 @@ use crate::endpoint::{Class, LatencyEstimate, mix};
 /// The expected latency in seconds while no member has answered yet.
 const DEFAULT_LATENCY: f64 = 0.01;
 /// During its slow start a member gets only a part of its share of the calls. For all other calls its cost is
-/// multiplied by this.
+/// multiplied by this, unless they might then wait for a full member.
 const SLOW_START_PENALTY: f64 = 4.0;
 /// The slowness of a member counts for at most this many of its calls. One long request can make it look slow, and a burst must
 /// still be spread evenly then.
@@ -69,11 +69,12 @@ pub fn costs(
             (None, None) => 1.0,
         };
         let free = 1.0 - look.fresh_load.min(0.9);
-        let held_back = if drawn < look.share { 1.0 } else { SLOW_START_PENALTY };
+        let held_back = if drawn < look.share || full > 0 { 1.0 } else { SLOW_START_PENALTY };
         let workers = look.workers as f64;
         let ahead = match look.is_full {
-            // The call would wait. A member that is slow, or whose limit is not known yet, must not get all such calls.
-            true => look.load.max(workers) + waiting as f64 / full as f64,
+            // The call would wait, mostly behind a long one, which counts twice. A member that is slow, or whose limit is not
+            // known yet, must not get all such calls.
+            true => look.load.max(workers) + 1.0 + waiting as f64 / full as f64,
             false if full > 0 && look.load < workers => look.load / workers,
             false => look.load,
         };
@@ -149,6 +150,18 @@ mod tests {
         assert!(is_taken(Some(8), 5, 0));
         assert!(!is_taken(None, 3, 0));
         assert!(is_taken(None, 3, 5));
+    }
+
+    #[test]
+    fn a_member_in_its_slow_start_is_held_back_unless_the_call_would_then_wait() {
+        let is_taken = |calls_of_other: u32| {
+            let mut other = MemberHealth::new(Some(2));
+            (0..calls_of_other).for_each(|_| other.occupancy.begin(NOW));
+            let starting = EndpointSnapshot { share: 0.0, ..look(&MemberHealth::new(Some(2)), 0) };
+            let costs = Vec::from_iter(costs(&[look(&other, 0), starting], NOW, 0, 0));
+            costs[1] < costs[0]
+        };
+        assert_eq!([0, 1, 2].map(is_taken), [false, false, true]);
     }
 
     #[test]

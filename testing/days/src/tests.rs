@@ -179,6 +179,12 @@ fn a_member_whose_check_has_waited_behind_a_request_gets_the_next_one() {
 }
 
 #[test]
+fn a_request_takes_a_free_copy_that_long_requests_have_made_look_slow() {
+    assert_calm_day_is_no_worse(10_024, Way::Up);
+    assert_calm_day_is_no_worse(10_024, Way::Proxy);
+}
+
+#[test]
 fn requests_with_a_heavy_tail_get_few_hedges() {
     for seed in [600_243, 600_392] {
         let score = compare(seed, &without_habits(seed), Way::Proxy).unwrap();
