@@ -26,7 +26,8 @@ pub(crate) type Timings = Arc<Mutex<Window>>;
 #[derive(Debug)]
 pub struct Window {
     current: Histogram<u32>,
-    previous: Histogram<u32>,
+    /// Those of the current window, and of the one before it.
+    both: Histogram<u32>,
     ends: Instant,
     /// The percentiles that have been asked for, by percent.
     cached: Vec<(f64, Duration)>,
@@ -41,7 +42,7 @@ impl Window {
         let empty = || Histogram::new_with_bounds(1, longest, 2).expect("the bounds are valid");
         Self {
             current: empty(),
-            previous: empty(),
+            both: empty(),
             ends: now + WINDOW_LENGTH,
             cached: Vec::new(),
             new_samples: 0,
@@ -52,14 +53,16 @@ impl Window {
     /// Percentiles below that time are still right.
     pub fn record(&mut self, now: Instant, took: Duration) {
         self.rotate(now);
-        self.current.saturating_record(u64::try_from(took.as_micros()).unwrap_or(u64::MAX).max(1));
+        let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).max(1);
+        self.current.saturating_record(micros);
+        self.both.saturating_record(micros);
         self.new_samples += 1;
     }
 
     /// The time within which `percent` of the attempts were answered. `None` if there are too few samples.
     pub fn percentile(&mut self, now: Instant, percent: f64) -> Option<Duration> {
         self.rotate(now);
-        let samples = self.current.len() + self.previous.len();
+        let samples = self.both.len();
         if samples < MIN_SAMPLES {
             return None;
         }
@@ -68,11 +71,7 @@ impl Window {
             return cached;
         }
 
-        // Joining the windows is most of the work, so all percentiles are computed together.
-        let mut both = self.previous.clone();
-        // This cannot fail, because both histograms have the same bounds.
-        let _ = both.add(&self.current);
-        let value_at = |percent| Duration::from_micros(both.value_at_percentile(percent));
+        let value_at = |percent| Duration::from_micros(self.both.value_at_percentile(percent));
         for (known, value) in &mut self.cached {
             *value = value_at(*known);
         }
@@ -91,7 +90,7 @@ impl Window {
         if now < self.ends || self.current.len() < MIN_SAMPLES {
             return;
         }
-        std::mem::swap(&mut self.current, &mut self.previous);
+        std::mem::swap(&mut self.current, &mut self.both);
         self.current.reset();
         self.ends = now + WINDOW_LENGTH;
         self.cached.clear();

@@ -4,6 +4,7 @@
 //! not be passed on together.
 
 use std::{
+    future::poll_fn,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::SeqCst},
@@ -14,6 +15,7 @@ use std::{
 use futures_util::{future::BoxFuture, task::AtomicWaker};
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
+use wardkeep_proto::sync::Mutex;
 
 /// The connection is closed when this is dropped. It makes progress only during [`Self::poll`].
 pub(super) struct Driver {
@@ -22,7 +24,14 @@ pub(super) struct Driver {
     wakeup: Arc<Wakeup>,
     /// That of `wakeup`.
     waker: Waker,
-    task: Option<AbortOnDropHandle<()>>,
+    detached: Option<Detached>,
+}
+
+/// A connection that has a task.
+struct Detached {
+    /// `None` once it has ended.
+    connection: Arc<Mutex<Option<BoxFuture<'static, ()>>>>,
+    _task: AbortOnDropHandle<()>,
 }
 
 /// hyper's request, body and connection wake each other all the time. That wakes the task only if it waits.
@@ -45,7 +54,7 @@ impl Wake for Wakeup {
 impl Driver {
     pub(super) fn new(connection: BoxFuture<'static, ()>) -> Self {
         let wakeup = Arc::new(Wakeup { is_due: true.into(), waiting: AtomicWaker::new() });
-        Self { connection: Some(connection), waker: wakeup.clone().into(), wakeup, task: None }
+        Self { connection: Some(connection), waker: wakeup.clone().into(), wakeup, detached: None }
     }
 
     /// Polls for something that the connection brings: a reply, or a part of its body.
@@ -82,8 +91,22 @@ impl Driver {
 
     /// Gives the connection a task, so that it goes on while nobody polls.
     pub(super) fn detach(&mut self) {
-        if let Some(connection) = self.connection.take() {
-            self.task = Some(AbortOnDropHandle::new(Handle::current().spawn(connection)));
+        let Some(connection) = self.connection.take() else { return };
+        let connection = Arc::new(Mutex::new(Some(connection)));
+        let shared = connection.clone();
+        let task = Handle::current().spawn(poll_fn(move |cx| {
+            let mut connection = shared.lock();
+            connection.take_if(|connection| connection.as_mut().poll(cx).is_ready());
+            if connection.is_some() { Poll::Pending } else { Poll::Ready(()) }
+        }));
+        self.detached = Some(Detached { connection, _task: AbortOnDropHandle::new(task) });
+    }
+
+    /// Takes the connection back from its task, if it has one.
+    pub(super) fn attach(&mut self) {
+        if let Some(detached) = self.detached.take() {
+            self.connection = detached.connection.lock().take();
+            self.wakeup.is_due.store(true, SeqCst);
         }
     }
 }

@@ -121,7 +121,10 @@ impl Pool {
         let idle = self.take_idle(reuse);
         let is_reused = idle.is_some();
         let connection = match idle {
-            Some(connection) => connection,
+            Some(mut connection) => {
+                connection.driver.attach();
+                connection
+            }
             None => self.open_http1().await?,
         };
         Ok(Connection { sender: Sender::Http1(connection, self.clone()), is_reused })

@@ -61,8 +61,13 @@ async fn chunks_that_have_arrived_together_are_one_frame_and_none_waits_for_the_
     let mut server = server();
     let begun = Instant::now();
 
-    // The second reply comes over the same connection.
-    for _ in 0..2 {
+    // All replies come over the same connection, the last one after an upload.
+    for is_after_upload in [false, false, true] {
+        if is_after_upload {
+            exchange(&mut server, upload(10), EMPTY_REPLY).await;
+            server.1.read_exact(&mut [0; 10]).await.unwrap();
+            tokio::task::yield_now().await;
+        }
         let mut body = exchange(&mut server, (get(), Body::empty()), head).await.into_body();
         for events in [1, 50, 1] {
             server.1.write_all("2\r\nab\r\n".repeat(events).as_bytes()).await.unwrap();
