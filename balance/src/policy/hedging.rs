@@ -20,7 +20,7 @@ use crate::reset_budget::{ACCEPTED_AFTER, CancelLimits};
 ///   [`ReplicationPolicy::All`](crate::policy::ReplicationPolicy::All) becomes hedging. At nine tenths, every call is
 ///   sent once. Only quorums stay as they are. A member reports how busy it is (`wardkeep-load`, or that it
 ///   has no room).
-///   If answers take clearly longer than they did, `All` hedges for a minute or more.
+///   If answers take clearly longer than they did, `All` hedges for a while, and for longer each time.
 /// * **Losers at wardkeep nodes** are withdrawn in band: a message names them, and the node ends them and
 ///   says what they have cost. Their streams are reset only if the node does not answer.
 /// * **Losers at other servers** are cancelled by resetting their streams. Too many resets look like an
