@@ -61,7 +61,7 @@ struct Open {
     delay: Duration,
 }
 
-/// The workers of servers that have a limit.
+/// The workers of servers that are known to have only so many.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Places {
     all: usize,
@@ -71,7 +71,7 @@ pub struct Places {
 impl Places {
     /// How many attempts of one call may start at once. Half of the workers stay free, because the losers keep theirs.
     pub fn to_race(self) -> usize {
-        self.free.saturating_sub(self.all / 2)
+        self.free.saturating_sub(self.all.div_ceil(2))
     }
 }
 
@@ -253,9 +253,9 @@ impl Occupancy {
         self.limit().is_some_and(|workers| self.open.len() + self.holding.len() >= workers)
     }
 
-    /// `None` unless it has a limit.
+    /// `None` if it may have any number of workers.
     pub fn places(&self, now: Duration) -> Option<Places> {
-        let all = self.limit()?;
+        let all = self.limit().or_else(|| self.workers.seems_to_have_one().then_some(1))?;
         Some(Places { all, free: all.saturating_sub(self.busy(now)) })
     }
 
@@ -403,6 +403,23 @@ mod tests {
             server.places(MS * 10).unwrap().to_race()
         };
         assert_eq!([0, 2, 4, 8].map(to_race), [4, 2, 0, 0]);
+        assert_eq!(Occupancy::new(Some(3)).places(MS).unwrap().to_race(), 1);
+    }
+
+    #[test]
+    fn a_server_whose_check_has_waited_behind_a_request_has_one_place_for_races() {
+        let places = |took: Duration, has_overtaken: bool| {
+            let mut server = Occupancy::default();
+            server.begin(MS);
+            if has_overtaken {
+                server.end_check(MS * 3, true);
+            }
+            server.end(MS + took, MS, Departure::Answered);
+            server.end_check(MS * 3, true);
+            server.places(MEMORY)
+        };
+        assert_eq!(places(MS * 20, false), Some(Places { all: 1, free: 1 }));
+        assert_eq!([places(MS * 20, true), places(MS * 4, false)], [None; 2]);
     }
 
     #[test]

@@ -22,6 +22,8 @@ const MAX_SLOWDOWN: f64 = 1.4;
 
 /// A quicker server gets no limit. A queue in front of it would leave its workers idle for a round trip after each request.
 const LEAST_TIME_FOR_LIMIT: Duration = Duration::from_millis(5);
+/// A quicker request ends before a check can show that it has not held that up.
+const LEAST_TIME_FOR_CHECK: Duration = Duration::from_millis(15);
 
 /// The numbers are of workers besides the first.
 #[derive(Clone, Copy, Debug, Default)]
@@ -57,6 +59,11 @@ impl Workers {
     pub(super) fn limit(&self) -> Option<usize> {
         let most = self.most.filter(|_| self.waiting > CONTRADICTS)?;
         (self.usual_time() >= LEAST_TIME_FOR_LIMIT).then_some(most + 1)
+    }
+
+    /// Whether its checks have had time to show a second worker, and have not. A distant server may still have more.
+    pub(super) fn seems_to_have_one(&self) -> bool {
+        self.most == Some(0) && self.usual_time() >= LEAST_TIME_FOR_CHECK
     }
 
     /// How long a request takes that finds a free worker.

@@ -16,7 +16,7 @@ use crate::reset_budget::{ACCEPTED_AFTER, CancelLimits};
 ///   known to be dead or stuck, and tied copies that were withdrawn before their work began.
 ///   With [`HedgeDelay::Adaptive`](crate::policy::HedgeDelay::Adaptive), there is no such count unless you set one. Each hedge that
 ///   does not help makes the next one wait longer.
-/// * **Stepping down.** When the members are three quarters busy, or half of the workers that they have shown are taken,
+/// * **Stepping down.** When the members are three quarters busy, or a race would take more than half of their workers,
 ///   [`ReplicationPolicy::All`](crate::policy::ReplicationPolicy::All) becomes hedging. At nine tenths, every call is
 ///   sent once. Only quorums stay as they are. A member reports how busy it is (`wardkeep-load`, or that it
 ///   has no room).

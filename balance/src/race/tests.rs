@@ -63,6 +63,17 @@ fn members<const N: usize>(race: &Race<usize>, attempts: [u32; N]) -> [usize; N]
 }
 
 #[test]
+fn a_node_may_refuse_the_further_attempts_of_a_race_but_no_vote() {
+    let room_needed = |rules| {
+        let mut race = race(rules, 3);
+        race.begin();
+        [1, 2, 3].map(|attempt| race.room_needed(attempt))
+    };
+    assert_eq!(room_needed(all(3)), [None, Some(0), Some(0)]);
+    assert_eq!(room_needed(quorum(2, 3)), [None; 3]);
+}
+
+#[test]
 fn a_race_starts_as_many_attempts_as_policy_and_members_allow() {
     assert_eq!(race(all(2), 3).begin(), Start(2));
     assert_eq!(race(all(3), 1).begin(), Start(1));

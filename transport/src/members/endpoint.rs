@@ -335,7 +335,7 @@ impl Endpoint {
         }
     }
 
-    /// `None` unless it has a limit.
+    /// `None` if it may have any number of workers.
     pub(crate) fn places(&self) -> Option<Places> {
         self.health.lock().occupancy.places(self.channel_shared.since_created(Instant::now()))
     }

@@ -25,7 +25,7 @@ pub struct RequestsArgs {
     /// Only those that took this long or longer, such as 2s
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub slower_than: Option<Duration>,
-    /// Only those that were sent more than once: hedged or retried
+    /// Only those that were sent more than once: hedged, raced or retried
     #[arg(long)]
     pub hedged: bool,
     /// Only those that would have been hedged, retried or limited without --observe
