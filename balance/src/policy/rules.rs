@@ -138,6 +138,8 @@ pub struct Rules {
     pub is_sequential: bool,
     /// Copies sent at once.
     pub first: usize,
+    /// Those after the first are only for members with room, so a busy node may refuse them.
+    pub races_if_room: bool,
     /// The most copies. Those that were withdrawn, never reached a member, or met a silent one do not count.
     pub most: usize,
     /// Copies go to at most this many members. Further ones are only asked when an attempt has failed.
