@@ -23,10 +23,14 @@ pub(crate) struct ParallelPause {
 impl ParallelPause {
     /// Whether a call may send several attempts at once.
     pub(crate) fn allows_parallel(&mut self, now: Duration, has_queue: bool) -> bool {
-        if self.calls_left > 0 && self.pause < *PAUSES.end() {
+        if let Some(until) = &mut self.paused_until
+            && self.calls_left > 0
+            && self.pause < *PAUSES.end()
+        {
             self.calls_left -= 1;
-            self.pause += now.saturating_sub(self.paused_until.unwrap_or(now));
-            self.paused_until = self.paused_until.max(Some(now));
+            let overtime = now.saturating_sub(*until).min(*PAUSES.end() - self.pause);
+            self.pause += overtime;
+            *until += overtime;
         } else if has_queue && self.paused_until < Some(now) {
             let longer = self.pause * GROWTH;
             let is_again = self.paused_until.is_some_and(|until| now < until + longer);
@@ -63,10 +67,20 @@ mod tests {
         for calls in [500, 4_000, 9_600, 9_600] {
             assert!(!call(true));
             assert!((0..calls).all(|_| !call(false)));
-            let parallel = (0..calls).filter(|_| call(false)).count();
-            assert!(parallel.abs_diff(calls / 2) <= 1, "{parallel} of {calls}");
+            for percent in [10, 30, 50, 70, 90] {
+                let parallel = (0..calls / 5).filter(|_| call(false)).count();
+                assert!(parallel.abs_diff(calls / 5 * percent / 100) <= 1, "{parallel} of {calls}");
+            }
             assert!(call(false));
         }
+    }
+
+    #[test]
+    fn a_night_without_calls_does_not_lengthen_a_pause() {
+        let mut pause = ParallelPause::default();
+        assert!(!pause.allows_parallel(Duration::ZERO, true));
+        let morning = Duration::from_hours(8);
+        assert!((0..10).all(|second| pause.allows_parallel(morning + Duration::from_secs(second), false)));
     }
 
     #[test]
