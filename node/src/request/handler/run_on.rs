@@ -14,20 +14,28 @@ const LONGEST: Duration = Duration::from_mins(1);
 const BEFORE_DEADLINE: Duration = Duration::from_millis(10);
 
 impl Handler {
-    /// Lets the call go on without its caller, if it is a loser that is to run on. It ends with the incarnation.
-    pub(super) fn run_on(&mut self) -> bool {
-        let Some(guard) = &self.guard else { return false };
-        let Some(ticket) = &guard.registration.ticket else { return false };
-        let is_cancelled = self.call.is_cancelled();
-        if !is_cancelled && ticket.has_lost_here() {
+    /// If the call is an attempt that has lost, its end is no sign of a caller who gave up. Its permit is told so.
+    fn note_loss(&self) {
+        let Some(guard) = &self.guard else { return };
+        let Some(ticket) = &guard.registration.ticket else { return };
+        if !self.call.is_cancelled() && ticket.has_lost_here() {
             ticket.attempt.lose();
         }
-        if let Some(permit) = guard.permit.as_ref().filter(|_| ticket.attempt.has_lost()) {
+        if let Some(permit) = &guard.permit
+            && ticket.attempt.has_lost()
+        {
             permit.lost();
         }
-        if is_cancelled {
+    }
+
+    /// Lets the call go on without its caller, if it is a loser that is to run on. It ends with the incarnation.
+    pub(super) fn run_on(&mut self) -> bool {
+        self.note_loss();
+        if self.call.is_cancelled() {
             return false;
         }
+        let Some(guard) = &self.guard else { return false };
+        let Some(ticket) = &guard.registration.ticket else { return false };
         let Some(run) = ticket.attempt.run_on.lock().take() else { return false };
 
         let progress = guard.progress.clone();
