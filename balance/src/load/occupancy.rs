@@ -255,7 +255,8 @@ impl Occupancy {
 
     /// `None` if it may have any number of workers.
     pub fn places(&self, now: Duration) -> Option<Places> {
-        let all = self.limit().or_else(|| self.workers.seems_to_have_one().then_some(1))?;
+        let known = self.declared.or(self.workers.capacity());
+        let all = known.or_else(|| self.workers.seems_to_have_one().then_some(1))?;
         Some(Places { all, free: all.saturating_sub(self.busy(now)) })
     }
 
@@ -372,6 +373,20 @@ mod tests {
         assert_eq!(after_pairs(MS * 50, MS * 100).limit(), Some(1));
         assert_eq!(after_pairs(MS * 50, MS * 52).limit(), None);
         assert_eq!(after_pairs(MS * 2, MS * 4).limit(), None);
+    }
+
+    #[test]
+    fn calls_wait_only_for_a_server_with_few_workers_but_races_spare_a_larger_one_too() {
+        for (workers, limit) in [(4, Some(4)), (5, None), (40, None)] {
+            let mut server = Occupancy::default();
+            server.workers.check_overtook(workers - 1);
+            for _ in 0..10 {
+                server.workers.answered(0, MS * 50, MS * 50);
+                server.workers.answered(workers, MS * 100, MS * 10);
+            }
+            assert_eq!(server.limit(), limit);
+            assert_eq!(server.places(MS), Some(Places { all: workers, free: workers }));
+        }
     }
 
     #[test]

@@ -4,8 +4,8 @@
 //! contradict it: a model server answers checks, and still has one slot. Results do so if requests take clearly longer whenever
 //! they need one of the workers that are only remembered.
 //!
-//! It has a *limit* if requests take clearly longer whenever they find more others than it has ever shown workers. A server that
-//! answers its checks while it is full never gets one, and a limit that is too low ends with the next check.
+//! Its *capacity* is known if requests take clearly longer whenever they find more others than it has ever shown workers. A small
+//! capacity is a *limit*, at which calls wait for a free worker. A limit that is too low ends with the next check.
 
 use std::time::Duration;
 
@@ -22,6 +22,9 @@ const MAX_SLOWDOWN: f64 = 1.4;
 
 /// A quicker server gets no limit. A queue in front of it would leave its workers idle for a round trip after each request.
 const LEAST_TIME_FOR_LIMIT: Duration = Duration::from_millis(5);
+/// A larger server gets no limit. One of its workers is soon free, so a queue in front of it gains nothing. And a check could not
+/// correct a wrong limit there, because it shows a worker only while no request ends.
+const LARGEST_LIMIT: usize = 4;
 /// A quicker request ends before a check can show that it has not held that up.
 const LEAST_TIME_FOR_CHECK: Duration = Duration::from_millis(15);
 
@@ -56,9 +59,13 @@ impl Workers {
         self.doubt > CONTRADICTS
     }
 
-    pub(super) fn limit(&self) -> Option<usize> {
+    pub(super) fn capacity(&self) -> Option<usize> {
         let most = self.most.filter(|_| self.waiting > CONTRADICTS)?;
         (self.usual_time() >= LEAST_TIME_FOR_LIMIT).then_some(most + 1)
+    }
+
+    pub(super) fn limit(&self) -> Option<usize> {
+        self.capacity().filter(|workers| *workers <= LARGEST_LIMIT)
     }
 
     /// Whether its checks have had time to show a second worker, and have not. A distant server may still have more.
