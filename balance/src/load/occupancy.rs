@@ -32,8 +32,10 @@ const CHECK_FOLLOWS: Duration = Duration::from_secs(1);
 /// one worker gets few checks.
 const CHECK_AGES: RangeInclusive<Duration> = Duration::from_millis(2)..=Duration::from_secs(1);
 
-/// A request waits for a worker for at most so many usual times. Then it is sent anyway, because the limit may be wrong.
+/// A request waits for a worker for at most so many usual times. Then it is sent anyway, because a learned limit may be wrong.
 const PATIENCE: u32 = 16;
+/// A declared limit is no guess, so a request would only wait behind one request instead of for the first of all workers.
+const DECLARED_PATIENCE: Duration = Duration::from_secs(30);
 
 /// How a request has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -262,7 +264,7 @@ impl Occupancy {
 
     /// See [`PATIENCE`].
     pub fn patience(&self) -> Duration {
-        self.workers.usual_time() * PATIENCE
+        if self.declared.is_some() { DECLARED_PATIENCE } else { self.workers.usual_time() * PATIENCE }
     }
 
     fn busy(&self, now: Duration) -> usize {
@@ -387,6 +389,14 @@ mod tests {
             assert_eq!(server.limit(), limit);
             assert_eq!(server.places(MS), Some(Places { all: workers, free: workers }));
         }
+    }
+
+    #[test]
+    fn a_waiting_call_soon_tests_a_learned_limit_but_not_a_declared_one() {
+        let mut server = after_pairs(MS * 50, MS * 100);
+        assert!(server.patience() < MS * 1_000);
+        server.declared = Some(1);
+        assert!(server.patience() > MS * 20_000);
     }
 
     #[test]

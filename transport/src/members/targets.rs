@@ -78,8 +78,11 @@ impl CallTargets {
         let has_hard_rule = !view.peers[*eligible.peers.first()? as usize].labels.hard.is_empty();
 
         let (compared, utilisation) = if let [only] = &view.peers[..] {
-            let load = only.link.health.lock().utilisation(asking.at);
-            (vec![Compared::by_class(0, Class::Good)], load.unwrap_or_default())
+            let health = only.link.health.lock();
+            // The others may only be restarting, and be back before it has a free worker.
+            let is_full = health.occupancy.declared.is_some() && health.occupancy.is_full();
+            let load = health.utilisation(asking.at).unwrap_or_default();
+            (vec![Compared { is_full, ..Compared::by_class(0, Class::Good) }], load)
         } else {
             // Only a few members may have the label that a rule asks for.
             let wanted =
