@@ -29,8 +29,29 @@ pub(super) struct Queues {
 /// What has been looked up since the members last changed.
 struct Found {
     members: watch::Receiver<Arc<[Member]>>,
-    /// The queue of a service, and how many members serve it.
-    by_service: BTreeMap<String, Option<(WorkerQueue, usize)>>,
+    by_service: BTreeMap<String, Option<Arc<Served>>>,
+}
+
+/// The queue of a service, and its members.
+struct Served {
+    queue: WorkerQueue,
+    ready: usize,
+    /// The names of the others.
+    unready: Vec<String>,
+}
+
+impl Served {
+    /// How many members have workers that count. One that is finishing calls before it exits still does. Otherwise those calls would
+    /// take the places of the ready members.
+    fn working(&self, channel: &Replicated) -> usize {
+        // If none is ready, the channel tries all.
+        if self.ready == 0 || self.unready.is_empty() {
+            return self.ready + self.unready.len();
+        }
+        let members = channel.stats().members;
+        let has_calls = |name: &&String| members.get(*name).is_some_and(|it| it.in_flight > 0);
+        self.ready + self.unready.iter().filter(has_calls).count()
+    }
 }
 
 impl Queues {
@@ -55,7 +76,7 @@ impl Queues {
     /// Sends a call, after it has waited in the queue of its service if that has one.
     pub(super) fn send(&self, channel: &Replicated, request: Request<Body>, recording: &Recording) -> Reply {
         let record = recording.for_channel();
-        let Some(queue) = self.find(&request) else { return channel.send_recorded(request, record) };
+        let Some(queue) = self.find(channel, &request) else { return channel.send_recorded(request, record) };
         let channel = channel.clone();
         let recording = recording.clone();
         Box::pin(queue.send(request, move |request, would_be_limited| {
@@ -66,8 +87,8 @@ impl Queues {
         }))
     }
 
-    /// Also tells the queue how many members are ready.
-    fn find(&self, request: &Request<Body>) -> Option<WorkerQueue> {
+    /// Also tells the queue how many members are working.
+    fn find(&self, channel: &Replicated, request: &Request<Body>) -> Option<WorkerQueue> {
         // A session cannot take the next free worker. It waits at its own member, where it holds up no other.
         if self.by_service.is_empty() || find_header(request.headers(), &SESSION).is_some() {
             return None;
@@ -78,7 +99,7 @@ impl Queues {
             members.mark_unchanged();
             by_service.clear();
         }
-        let (queue, servers) = match by_service.get(service) {
+        let served = match by_service.get(service) {
             Some(found) => found.clone()?,
             None => {
                 let found = self.look_up(service, &members.borrow());
@@ -86,19 +107,19 @@ impl Queues {
             }
         };
 
-        if queue.has_workers() {
-            queue.set_servers(servers);
+        if served.queue.has_workers() {
+            served.queue.set_servers(served.working(channel));
         }
-        Some(queue)
+        Some(served.queue.clone())
     }
 
-    fn look_up(&self, service: &str, members: &[Member]) -> Option<(WorkerQueue, usize)> {
+    fn look_up(&self, service: &str, members: &[Member]) -> Option<Arc<Served>> {
         let named = members.iter().any(|member| serves(member, Some(service))).then_some(service);
         let queue = self.by_service.get(&named.map(str::to_owned))?;
         let own = members.iter().filter(|member| serves(member, named));
-        // If none is ready, the channel tries all.
-        let ready = own.clone().filter(|member| member.is_ready_for(service)).count();
-        Some((queue.clone(), if ready > 0 { ready } else { own.count() }))
+        let (ready, unready): (Vec<_>, Vec<_>) = own.partition(|member| member.is_ready_for(service));
+        let unready = unready.iter().map(|member| member.name.clone()).collect();
+        Some(Arc::new(Served { queue: queue.clone(), ready: ready.len(), unready }))
     }
 }
 
