@@ -45,13 +45,13 @@ struct Args {
     /// How many calls to cancel in the group `cancel`, in total
     #[arg(long, default_value_t = 10_000_000)]
     cancels: u64,
-    /// How many calls to time in the groups `proxies` and `http`, for each trouble and proxy
-    #[arg(long, default_value_t = 7_000)]
+    /// How many calls to time in the groups `proxies`, `http`, `fleet` and `tower`, for each trouble and proxy
+    #[arg(long, default_value_t = 4_000)]
     calls: u32,
     /// How many runs of those calls to make, each with its own seed
     #[arg(long, default_value_t = 5)]
     seeds: u64,
-    /// In those groups, measure this build of the command, such as a release, and save nothing
+    /// In those groups, measure this build of the command, and save nothing
     #[arg(long, value_name = "FILE")]
     wardkeep: Option<std::path::PathBuf>,
     /// In those groups and `overload`, measure only the rows and ways with this word in their names, or `hop`, and save nothing
@@ -79,6 +79,8 @@ enum Group {
     Days,
     /// Making well-formed errors, passing them on, and a flood of them
     Errors,
+    /// The proxy in front of nodes beside Envoy, HAProxy and nginx, in many kinds of trouble
+    Fleet,
     /// How soon a ward runs again after a crash, and how soon a frozen node is detected
     Heal,
     /// The proxy for HTTP beside Envoy, nginx, HAProxy, Caddy and Traefik
@@ -95,7 +97,7 @@ enum Group {
     Pages,
     /// Programs behind a node, beside nginx, and a slow Python process behind the proxy
     Programs,
-    /// The proxy beside Envoy, HAProxy and nginx, and the client beside tower, in many kinds of trouble
+    /// `up` and the proxy for gRPC beside Envoy, HAProxy and nginx, in many kinds of trouble
     Proxies,
     /// Two copies at two requests a second, some of which hang, beside our earlier releases
     Small,
@@ -103,10 +105,25 @@ enum Group {
     Tiers,
     /// Handshakes and calls with mutual TLS, beside plaintext and tonic's own TLS
     Tls,
+    /// The Rust client beside tower, in many kinds of trouble
+    Tower,
     /// The cost of a pulse, a report and a ward, and fleets of up to a million wards
     Weight,
     /// How soon a new node answers, and what it uses when idle
     Start,
+}
+
+impl Args {
+    /// Builds the command, unless one is given.
+    fn rig(&self) -> Result<proxies::Rig, Box<dyn std::error::Error>> {
+        let wardkeep = match &self.wardkeep {
+            Some(file) => std::path::absolute(file)?,
+            None => proxies::builds::current()?,
+        };
+        let Self { calls, seeds, rounds, .. } = *self;
+        let (job, tower) = (child::command, tail::balanced_by_tower);
+        Ok(proxies::Rig { job, tower, calls, seeds, wardkeep, rounds, only: self.only.clone() })
+    }
 }
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -132,16 +149,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Most programs have a log, and what it enables takes time.
     errors::log_into_nothing();
     let groups = if args.groups.is_empty() { Group::value_variants() } else { &args.groups };
-    let Args { calls, seeds, rounds, .. } = args;
-    let rig = proxies::Rig {
-        job: child::command,
-        tower: tail::balanced_by_tower,
-        calls,
-        seeds,
-        wardkeep: args.wardkeep.as_deref().map(std::path::absolute).transpose()?,
-        rounds,
-        only: args.only.clone(),
-    };
     for group in groups.iter().filter(|_| !args.render) {
         let machine = machine::describe()?;
         let measured = match group {
@@ -151,7 +158,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             Group::Cancel => cancel::measure(args.rounds, args.cancels)?,
             Group::Days => {
                 let trace = args.trace.as_deref().map(|file| (file, &args.replay));
-                let measured = proxies::ordinary::measure(&rig, trace)?;
+                let measured = proxies::ordinary::measure(&args.rig()?, trace)?;
                 if trace.is_some() {
                     continue;
                 }
@@ -162,32 +169,28 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             Group::Jobs => jobs::measure(args.rounds)?,
             Group::Leaders => leaders::measure(args.rounds)?,
             Group::Overload if !args.only.is_empty() => {
-                overload::try_out(&rig);
+                overload::try_out(&args.only);
                 continue;
             }
             Group::Overload => overload::measure(args.rounds),
             Group::Pages => pages::measure(args.rounds)?,
             Group::Programs => programs::measure(args.rounds)?,
-            Group::Proxies | Group::Http => {
-                let measure = if matches!(group, Group::Http) {
-                    proxies::plain_http::measure
-                } else {
-                    proxies::measure
-                };
-                let measured = measure(&rig)?;
-                if !args.only.is_empty() || args.wardkeep.is_some() {
-                    print!("{}", page::of_group(&report::Report { machine, ..measured }));
-                    continue;
-                }
-                measured
-            }
-            Group::Small => proxies::ordinary::small::measure(&rig)?,
+            Group::Proxies => proxies::measure(&args.rig()?)?,
+            Group::Http => proxies::plain_http::measure(&args.rig()?)?,
+            Group::Fleet => proxies::measure_fleet(&args.rig()?)?,
+            Group::Tower => proxies::measure_clients(&args.rig()?)?,
+            Group::Small => proxies::ordinary::small::measure(&args.rig()?)?,
             Group::Tail => tail::measure(args.rounds)?,
-            Group::Tiers => proxies::tiers::measure(&rig)?,
+            Group::Tiers => proxies::tiers::measure(&args.rig()?)?,
             Group::Tls => tls::measure(args.rounds)?,
             Group::Weight => weight::measure(args.rounds)?,
         };
-        report::save(&report::Report { machine, ..measured })?;
+        let measured = report::Report { machine, ..measured };
+        if args.only.is_empty() && args.wardkeep.is_none() {
+            report::save(&measured)?;
+        } else {
+            print!("{}", page::of_group(&measured));
+        }
     }
     let reports = report::load()?;
     plot::write(&reports)?;

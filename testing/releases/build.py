@@ -1,4 +1,4 @@
-"""Gets the sources and the binary of a release from git history."""
+"""Gets the sources and the binary of a release from git history: build.py COMMIT [dev|release]"""
 
 import os
 import shutil
@@ -18,10 +18,11 @@ def check_out(commit: str, into: Path) -> None:
     subprocess.run(["tar", "-x", "--touch", "-C", into], input=archive.stdout, check=True)
 
 
-def binary_of(commit: str) -> Path:
+def binary_of(commit: str, profile: str = "dev") -> Path:
     """Builds the `wardkeep` of a commit, unless it is in the cache. Releases share the builds of dependencies."""
     cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "wardkeep-ci"
-    binary = cache / f"wardkeep-{commit}"
+    folder = "debug" if profile == "dev" else profile
+    binary = cache / f"wardkeep-{commit}-{folder}"
     if binary.exists():
         return binary
     print(f"building {commit}", flush=True)
@@ -37,10 +38,10 @@ def binary_of(commit: str) -> Path:
             "CARGO_INCREMENTAL": "0",
         }
         cargo = ["cargo", "build", "--quiet", "--locked", "--package", "wardkeep", "--bin", "wardkeep"]
-        subprocess.run(cargo, cwd=source, env=env, check=True)
-        shutil.move(TARGET / "debug/wardkeep", binary)
+        subprocess.run([*cargo, "--profile", profile], cwd=source, env=env, check=True)
+        shutil.move(TARGET / folder / "wardkeep", binary)
     return binary
 
 
 if __name__ == "__main__":
-    print(binary_of(sys.argv[1]))
+    print(binary_of(*sys.argv[1:]))

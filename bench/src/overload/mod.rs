@@ -11,7 +11,7 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 use wardkeep_client::testing::Dice;
-use wardkeep_measure::proxies::Rig;
+use wardkeep_measure::proxies::chosen;
 
 use crate::{
     ask::ask,
@@ -67,9 +67,9 @@ fn about(work: Work) -> (&'static str, &'static str) {
 }
 
 /// Prints one round of the servers and kinds of work that `--only` names.
-pub fn try_out(rig: &Rig) {
-    let guards = rig.chosen(&GUARDS, |guard| name(*guard));
-    for work in rig.chosen(&WORKS, |work| about(*work).0) {
+pub fn try_out(only: &[String]) {
+    let guards = chosen(only, &GUARDS, |guard| name(*guard));
+    for work in chosen(only, &WORKS, |work| about(*work).0) {
         table(work, &guards, 1);
     }
 }

@@ -1,9 +1,11 @@
-//! `cargo measure proxies`: the proxy beside Envoy, HAProxy and nginx, and the client beside tower, as real processes.
+//! `cargo measure proxies`, `fleet` and `tower`: the proxy beside Envoy, HAProxy and nginx, and the client beside tower, as real
+//! processes.
 //!
 //! `trouble` says what goes wrong, `server` acts it, `way` starts what is compared, and `tail` and `hop` measure.
 //! [`tiers`] uses the same parts for a stack, of which `tier` is one process, and [`plain_http`] uses them for HTTP.
 //! [`ordinary`] has no trouble at all.
 
+pub mod builds;
 mod cpu;
 mod hop;
 pub mod ordinary;
@@ -36,7 +38,7 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 /// What the program that measures has to provide.
 pub struct Rig {
-    /// A command that runs this program again with a job: `proxies …` for [`job`], or `wardkeep …` for a daemon.
+    /// A command that runs this program again with a job: `proxies …` for [`job`].
     pub job: fn(&str) -> Command,
     /// tower's balancer and hedge, over these addresses.
     pub tower: fn(&[String]) -> Caller,
@@ -44,8 +46,8 @@ pub struct Rig {
     pub calls: u32,
     /// Runs of each trouble and way, each with its own seed.
     pub seeds: u64,
-    /// Another build of the command, such as that of a release. It takes the place of ours in `up`, proxies and nodes.
-    pub wardkeep: Option<PathBuf>,
+    /// The command that runs `up`, proxies and nodes.
+    pub wardkeep: PathBuf,
     /// Rounds of the hop.
     pub rounds: usize,
     /// If not empty: only the tables, troubles and ways whose names contain one of these words, and the hop if it is named.
@@ -55,38 +57,70 @@ pub struct Rig {
 impl Rig {
     /// The command `wardkeep`. Single spaces separate its arguments.
     fn wardkeep(&self, arguments: &str) -> Command {
-        let Some(file) = &self.wardkeep else { return (self.job)(&format!("wardkeep wardkeep {arguments}")) };
-        let mut command = Command::new(file);
+        let mut command = Command::new(&self.wardkeep);
         command.args(arguments.split(' '));
         command
     }
 
-    /// Those of `all` that `only` names, or all if it names none of them.
-    pub fn chosen<T: Copy>(&self, all: &[T], name: impl Fn(&T) -> &str) -> Vec<T> {
-        let is_named = |it: &T| self.only.iter().any(|word| name(it).contains(word));
-        let names_any = all.iter().any(is_named);
-        all.iter().copied().filter(|it| !names_any || is_named(it)).collect()
+    /// The empty report of a group that plays troubles.
+    fn report(&self, group: &str, title: &str) -> Report {
+        let Self { calls, seeds, rounds, .. } = *self;
+        let command = format!("cargo measure {group} --calls {calls} --seeds {seeds} --rounds {rounds}");
+        Report { group: group.into(), title: title.into(), command, rounds, ..Default::default() }
+    }
+
+    fn chosen<T: Copy>(&self, all: &[T], name: impl Fn(&T) -> &str) -> Vec<T> {
+        chosen(&self.only, all, name)
     }
 }
 
-/// Measures the group.
+/// Those of `all` whose names contain one of the `words`, or all if none does.
+pub fn chosen<T: Copy>(words: &[String], all: &[T], name: impl Fn(&T) -> &str) -> Vec<T> {
+    let is_named = |it: &T| words.iter().any(|word| name(it).contains(word));
+    let names_any = all.iter().any(is_named);
+    all.iter().copied().filter(|it| !names_any || is_named(it)).collect()
+}
+
+/// Measures `up` and the proxy for gRPC.
 ///
 /// # Errors
 /// Fails if a process does not start.
 pub fn measure(rig: &Rig) -> Result<Report> {
-    let (group, title) = ("proxies".into(), "Beside other proxies".into());
-    let command =
-        format!("cargo measure proxies --calls {} --seeds {} --rounds {}", rig.calls, rig.seeds, rig.rounds);
-    let mut report = Report { group, title, command, rounds: rig.rounds, ..Default::default() };
-    report.notes.push(way::versions(&[way::Way::Envoy, way::Way::HaProxy, way::Way::Nginx], "settings.rs"));
+    let mut report = rig.report("proxies", "Beside other proxies");
+    report.notes.push(versions_of_proxies());
     let names_hop = rig.only.iter().any(|word| word == "hop");
     if !names_hop {
-        tail::measure(rig, &tail::GRPC, &mut report)?;
+        tail::measure(rig, &[tail::PROXIES], &mut report)?;
     }
     if names_hop || rig.only.is_empty() {
         hop::measure(rig, &mut report)?;
     }
     Ok(report)
+}
+
+/// Measures the proxy in front of nodes.
+///
+/// # Errors
+/// Fails if a process does not start.
+pub fn measure_fleet(rig: &Rig) -> Result<Report> {
+    let mut report = rig.report("fleet", "Proxies in front of nodes");
+    report.notes.push(versions_of_proxies());
+    tail::measure(rig, &[tail::PROXIES_OF_NODES], &mut report)?;
+    Ok(report)
+}
+
+/// Measures the Rust client.
+///
+/// # Errors
+/// Fails if a process does not start.
+pub fn measure_clients(rig: &Rig) -> Result<Report> {
+    let mut report = rig.report("tower", "The Rust client beside tower");
+    tail::measure(rig, &[tail::CLIENTS, tail::CLIENTS_OF_NODES], &mut report)?;
+    Ok(report)
+}
+
+fn versions_of_proxies() -> String {
+    way::versions(&[way::Way::Envoy, way::Way::HaProxy, way::Way::Nginx], "settings.rs")
 }
 
 /// Runs a server, a tier or the relay, until it is killed.

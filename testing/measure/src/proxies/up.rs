@@ -5,7 +5,7 @@ use std::{fs, io::Write as _, path::Path, process::Command, time::Duration};
 use tokio::time::{sleep, timeout};
 
 use super::{
-    Result, Rig, free_address,
+    Result, Rig, builds, free_address,
     server::{self, Conduct},
     way::{Setup, Way},
 };
@@ -30,9 +30,15 @@ pub(super) fn command(way: Way, rig: &Rig, setup: &Setup<'_>, address: &str) -> 
     fs::write(dir.join("wardkeep.toml"), file)?;
     fs::write(dir.join(CONDUCTS), serde_json::to_string(setup.conducts)?)?;
 
-    let mut command = rig.wardkeep("up");
-    command.current_dir(dir);
+    let mut command =
+        if way == Way::UpReleased { Command::new(last_release()?) } else { Command::new(&rig.wardkeep) };
+    command.arg("up").current_dir(dir);
     Ok(command)
+}
+
+/// The path of the command of [`Way::UpReleased`].
+pub(super) fn last_release() -> Result<String> {
+    builds::released("21f7b24d", "release")
 }
 
 /// The conduct of this copy. One that replaces another gets the last, which is never the bad one.

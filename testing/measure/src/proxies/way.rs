@@ -66,6 +66,8 @@ pub(super) enum Way {
     Up,
     ProxyRacing,
     UpRacing,
+    /// `wardkeep up` of the last release.
+    UpReleased,
     /// A node that starts three servers of its own.
     Node,
     EnvoyHedged,
@@ -101,6 +103,7 @@ impl Way {
             Self::Up => "wardkeep up",
             Self::ProxyRacing => "wardkeep, racing",
             Self::UpRacing => "wardkeep up, racing",
+            Self::UpReleased => "wardkeep up 0.1.3",
             Self::HaProxyWithTimeout => "HAProxy with a timeout",
             Self::Caddy => "Caddy",
             Self::Traefik => "Traefik",
@@ -108,7 +111,7 @@ impl Way {
     }
 
     pub(super) fn is_up(self) -> bool {
-        matches!(self, Self::Up | Self::UpRacing)
+        matches!(self, Self::Up | Self::UpRacing | Self::UpReleased)
     }
 
     /// Whether it is ours, and starts several attempts at once.

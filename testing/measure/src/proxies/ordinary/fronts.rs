@@ -1,12 +1,6 @@
 //! Starts the servers of a day, and what stands in front of them.
 
-use std::{
-    env, fs,
-    io::Write as _,
-    path::Path,
-    process::{Command, Stdio},
-    time::Duration,
-};
+use std::{env, fs, io::Write as _, path::Path, process::Command, time::Duration};
 
 use nix::{
     sys::signal::{Signal, kill},
@@ -17,7 +11,7 @@ use tokio::{net::TcpListener, task::JoinSet, time::interval};
 
 use crate::{
     days::{Capacity, Day, Protocol, Servers, server::Site},
-    proxies::{Process, Result, Rig, addresses, free_address, server::python},
+    proxies::{Process, Result, Rig, addresses, builds, free_address, server::python},
     report,
 };
 
@@ -138,9 +132,10 @@ impl Front {
         let ours = |verb: &str| rig.wardkeep(&format!("{verb} --config {file}"));
         let (config, command) = match self {
             Self::Up => (up(rig, day, address)?, ours("up")),
-            Self::Released(commit) => {
-                (up(rig, day, address)?, program(&released(commit)?, &["up", "--config", file]))
-            }
+            Self::Released(commit) => (
+                up(rig, day, address)?,
+                program(&builds::released(commit, "dev")?, &["up", "--config", file]),
+            ),
             Self::Proxy => {
                 (format!("listen = '{address}'\nmembers = {members:?}\n{}", day.keys()), ours("proxy"))
             }
@@ -151,17 +146,6 @@ impl Front {
         fs::write(file, config)?;
         Ok(command)
     }
-}
-
-/// The path of a release's program. The first call builds it from the git history.
-fn released(commit: &str) -> Result<String> {
-    let mut build = python();
-    build.args(["-B", "build.py", commit]).current_dir(report::path("testing/releases"));
-    let output = build.stderr(Stdio::inherit()).output()?;
-    if !output.status.success() {
-        return Err(format!("cannot build release {commit}").into());
-    }
-    Ok(String::from_utf8(output.stdout)?.lines().last().unwrap_or_default().to_owned())
 }
 
 fn up(rig: &Rig, day: &Day, address: &str) -> Result<String> {

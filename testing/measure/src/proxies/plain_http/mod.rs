@@ -21,10 +21,7 @@ use crate::report::Report;
 /// # Errors
 /// Fails if a process does not start.
 pub fn measure(rig: &Rig) -> Result<Report> {
-    let (group, title) = ("http".into(), "Beside other proxies for HTTP".into());
-    let command =
-        format!("cargo measure http --calls {} --seeds {} --rounds {}", rig.calls, rig.seeds, rig.rounds);
-    let mut report = Report { group, title, command, rounds: rig.rounds, ..Default::default() };
+    let mut report = rig.report("http", "Beside other proxies for HTTP");
     report.notes.push(way::versions(&[Envoy, HaProxy, Nginx, Caddy, Traefik], "plain_http/settings.rs"));
     let names_hop = rig.only.iter().any(|word| word == "hop");
     if !names_hop {

@@ -11,6 +11,7 @@ use super::{
     cpu::CpuUse,
     server::python,
     trouble::{self, Trouble},
+    up,
     way::Way,
 };
 use crate::report::{Report, Spread};
@@ -20,8 +21,8 @@ use crate::report::{Report, Spread};
 const MAX_STOLEN: f64 = 0.05;
 /// The report also says so if the cores are busier than this. Processes then wait for a core, and the row measures that.
 const MAX_BUSY: f64 = 0.8;
-/// Ways run at the same time while they get at most so many calls a second together. Twice as many use up two cores.
-const CALLS_AT_ONCE: f64 = 1_500.0;
+/// Ways run at the same time while they get at most so many calls a second together. 3,000 use up two cores.
+const CALLS_AT_ONCE: f64 = 2_000.0;
 
 /// Ways that are compared with each other.
 pub(super) struct Field {
@@ -35,7 +36,7 @@ pub(super) struct Field {
     peers: &'static [Way],
 }
 
-const PROXIES: Field = Field {
+pub(super) const PROXIES: Field = Field {
     name: "Proxies",
     about: "The servers are plain tonic. *wardkeep* is `wardkeep proxy`. `wardkeep up` starts the same servers itself, may replace a bad \
         one, and is one entrance for all clients. Both have their default settings; *racing* is `policy = \"all\"` with three attempts. \
@@ -45,10 +46,10 @@ const PROXIES: Field = Field {
     has_nodes: false,
     is_http: false,
     ours: &[Way::Up, Way::Proxy, Way::UpRacing, Way::ProxyRacing],
-    others: &[Way::EnvoyRacing],
+    others: &[Way::UpReleased, Way::EnvoyRacing],
     peers: &[Way::EnvoyHedged, Way::Envoy, Way::HaProxy, Way::Nginx],
 };
-const CLIENTS: Field = Field {
+pub(super) const CLIENTS: Field = Field {
     name: "Clients",
     about: "The calls come from Rust, without a proxy. `All(2)` is the default of wardkeep's client, and `Hedged` has the adaptive \
         delay. tower has `p2c` with `PeakEwma`, and `hedge` at the 95th percentile.",
@@ -59,19 +60,16 @@ const CLIENTS: Field = Field {
 };
 const OF_NODES: &str =
     "Each server is a node. Its ward has no limit, and the node does not know how many worker slots it has.";
-pub(super) const GRPC: [Field; 4] = [
-    PROXIES,
-    CLIENTS,
-    Field {
-        name: "Proxies in front of nodes",
-        about: OF_NODES,
-        has_nodes: true,
-        ours: &[Way::Proxy],
-        others: &[],
-        ..PROXIES
-    },
-    Field { name: "Clients of nodes", about: OF_NODES, has_nodes: true, ..CLIENTS },
-];
+pub(super) const PROXIES_OF_NODES: Field = Field {
+    name: "Proxies in front of nodes",
+    about: OF_NODES,
+    has_nodes: true,
+    ours: &[Way::Proxy],
+    others: &[],
+    ..PROXIES
+};
+pub(super) const CLIENTS_OF_NODES: Field =
+    Field { name: "Clients of nodes", about: OF_NODES, has_nodes: true, ..CLIENTS };
 pub(super) const HTTP: Field = Field {
     name: "HTTP",
     about: "The requests are `GET`s, over HTTP/1.1 on both sides. wardkeep and Envoy are set up as for [gRPC](proxies.md#proxies-p999). \
@@ -116,6 +114,10 @@ impl Played {
 pub(super) fn measure(rig: &Rig, fields: &[Field], report: &mut Report) -> Result<()> {
     let mut chosen = rig.chosen(&Vec::from_iter(fields.iter().flat_map(Field::ways)), |way| way.name());
     chosen.retain(|way| way.version().is_some());
+    // A build during a run would disturb it.
+    if chosen.contains(&Way::UpReleased) {
+        up::last_release()?;
+    }
     let mut troubles = rig.chosen(&trouble::ALL, |(_, name)| name);
     let imports = python().args(["-c", "import grpc_reflection, grpc_tools"]).output();
     if !imports.is_ok_and(|it| it.status.success()) {
