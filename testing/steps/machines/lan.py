@@ -151,11 +151,11 @@ class Machine:
         until(lambda: self.run(create, exits=None) == "created\n", lambda: self.log("pg"), 60, 1)
 
 
-def visit(machine, port=8080, host="shop", body=None, cookie=None):
+def visit(machine, port=8080, host="shop", body=None, cookie=None, path="/"):
     """Returns the status or the name of the failure, who has answered or why nobody has, and a new cookie if there is one."""
     headers = {"Host": host} | ({"Cookie": cookie} if cookie else {})
     verb = "GET" if body is None else "POST"
-    reply = ask(f"{machine.address}:{port}", verb, "/", body, headers, seconds=PATIENCE_SECONDS)
+    reply = ask(f"{machine.address}:{port}", verb, path, body, headers, seconds=PATIENCE_SECONDS)
     new_cookie = reply.headers.get("Set-Cookie", "").partition(";")[0]
     return reply.status, reply.headers.get("X-By", reply.body.decode()), new_cookie or None
 

@@ -1,6 +1,7 @@
 """The program on each machine: `shop.py` serves HTTP, `shop.py grpc` serves gRPC, and `shop.py tick` only runs.
 
-A reply names its machine, process and release. Each request adds a line with its ID to the file in NOTES."""
+A reply names its machine, process and release. Each write adds a line with its ID to the file in NOTES.
+So does a request for /fatal-ID, which then ends the process."""
 
 import concurrent.futures
 import http.server
@@ -23,6 +24,9 @@ class Page(http.server.BaseHTTPRequestHandler):
     disable_nagle_algorithm = True
 
     def do_GET(self):
+        if self.path.startswith("/fatal-"):
+            note(self.path)
+            os._exit(1)
         self.send_response(200)
         self.send_header("X-By", WHO)
         self.send_header("Content-Length", "2")
