@@ -46,7 +46,7 @@ struct Args {
     #[arg(long, default_value_t = 10_000_000)]
     cancels: u64,
     /// How many calls to time in the groups `proxies`, `http`, `fleet` and `tower`, for each trouble and proxy
-    #[arg(long, default_value_t = 4_000)]
+    #[arg(long, default_value_t = 3_000)]
     calls: u32,
     /// How many runs of those calls to make, each with its own seed
     #[arg(long, default_value_t = 5)]

@@ -5,6 +5,8 @@
 mod stage;
 mod tables;
 
+use std::thread::available_parallelism;
+
 use self::stage::Figures;
 use super::{
     Result, Rig,
@@ -21,8 +23,8 @@ use crate::report::{Report, Spread};
 const MAX_STOLEN: f64 = 0.05;
 /// The report also says so if the cores are busier than this. Processes then wait for a core, and the row measures that.
 const MAX_BUSY: f64 = 0.8;
-/// Ways run at the same time while they get at most so many calls a second together. 3,000 use up two cores.
-const CALLS_AT_ONCE: f64 = 2_000.0;
+/// Ways run at the same time while they get at most so many calls a second together, for each core. With 1,000, a slow core is used up.
+const CALLS_OF_A_CORE: f64 = 750.0;
 
 /// Ways that are compared with each other.
 pub(super) struct Field {
@@ -47,7 +49,7 @@ pub(super) const PROXIES: Field = Field {
     is_http: false,
     ours: &[Way::Up, Way::Proxy, Way::UpRacing, Way::ProxyRacing],
     others: &[Way::UpReleased, Way::EnvoyRacing],
-    peers: &[Way::EnvoyHedged, Way::Envoy, Way::HaProxy, Way::Nginx],
+    peers: &[Way::EnvoyHedged, Way::HaProxy, Way::Nginx],
 };
 pub(super) const CLIENTS: Field = Field {
     name: "Clients",
@@ -163,7 +165,8 @@ fn play_row(
     trouble: Trouble,
 ) -> Result<(Vec<(Way, Figures)>, CpuUse)> {
     let takes_turns = trouble.needs_whole_machine() || trouble == Trouble::Overload;
-    let at_once = if takes_turns { 1 } else { (CALLS_AT_ONCE / trouble.rate()) as usize };
+    let calls = CALLS_OF_A_CORE * available_parallelism()?.get() as f64;
+    let at_once = if takes_turns { 1 } else { (calls / trouble.rate()) as usize };
     let groups = ways.len().div_ceil(at_once);
     let (mut runs, mut worst) = (Vec::new(), CpuUse::default());
     for seed in 0..rig.seeds {

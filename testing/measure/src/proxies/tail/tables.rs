@@ -149,7 +149,7 @@ mod tests {
             )
         };
         let row = |name, ours: [f64; 3]| {
-            let peers = [run(Way::Nginx, 20.0), run(Way::Envoy, 10.0), run(Way::EnvoyRacing, 1.0)];
+            let peers = [run(Way::Nginx, 20.0), run(Way::HaProxy, 10.0), run(Way::EnvoyRacing, 1.0)];
             Played { trouble: Trouble::Calm, name, runs: [ours.map(|it| run(Way::Up, it)), peers].concat() }
         };
         let rows = [row("a", [5.0, 900.0, 4.0]), row("b", [8.0; 3]), row("c", [12.0, 12.0, 1.0])];
