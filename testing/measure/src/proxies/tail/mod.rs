@@ -21,9 +21,9 @@ use crate::report::{Report, Spread};
 /// The report says so if the host of a virtual machine withholds more than this share of one core. That delays all processes
 /// at once, and can make a tail several times as long.
 const MAX_STOLEN: f64 = 0.05;
-/// The report also says so if the cores are busier than this. Processes then wait for a core, and the row measures that.
-const MAX_BUSY: f64 = 0.8;
-/// Ways run at the same time while they get at most so many calls a second together, for each core. With 1,000, a slow core is used up.
+/// If the cores are busier than this, processes wait for one, and a run measures that. It is played again with fewer ways at once.
+const MAX_BUSY: f64 = 0.7;
+/// Ways run at the same time while they get at most so many calls a second together, for each core.
 const CALLS_OF_A_CORE: f64 = 750.0;
 
 /// Ways that are compared with each other.
@@ -166,14 +166,20 @@ fn play_row(
 ) -> Result<(Vec<(Way, Figures)>, CpuUse)> {
     let takes_turns = trouble.needs_whole_machine() || trouble == Trouble::Overload;
     let calls = CALLS_OF_A_CORE * available_parallelism()?.get() as f64;
-    let at_once = if takes_turns { 1 } else { (calls / trouble.rate()) as usize };
-    let groups = ways.len().div_ceil(at_once);
+    let mut at_once = if takes_turns { 1 } else { ways.len().min((calls / trouble.rate()) as usize) };
     let (mut runs, mut worst) = (Vec::new(), CpuUse::default());
     for seed in 0..rig.seeds {
-        for first in 0..groups {
+        let mut left = ways.to_vec();
+        while !left.is_empty() {
             // Ours come first among the ways, so this puts each of them beside peers.
-            let together = Vec::from_iter(ways[first..].iter().copied().step_by(groups));
+            let together = Vec::from_iter(left.iter().copied().step_by(left.len().div_ceil(at_once)));
             let (figures, cpu) = stage::play(rig, field, trouble, &together, seed)?;
+            if cpu.busy > MAX_BUSY && together.len() > 1 {
+                at_once = together.len() - 1;
+                eprintln!("  {cpu}; again, with {at_once} at once");
+                continue;
+            }
+            left.retain(|way| !together.contains(way));
             runs.extend(together.into_iter().zip(figures));
             worst = CpuUse { busy: worst.busy.max(cpu.busy), stolen: worst.stolen.max(cpu.stolen) };
         }
