@@ -120,9 +120,15 @@ impl Args {
             Some(file) => std::path::absolute(file)?,
             None => proxies::builds::current()?,
         };
-        let Self { calls, seeds, rounds, .. } = *self;
-        let (job, tower) = (child::command, tail::balanced_by_tower);
-        Ok(proxies::Rig { job, tower, calls, seeds, wardkeep, rounds, only: self.only.clone() })
+        Ok(proxies::Rig {
+            job: child::command,
+            tower: tail::balanced_by_tower,
+            calls: self.calls,
+            seeds: self.seeds,
+            wardkeep,
+            rounds: self.rounds,
+            only: self.only.clone(),
+        })
     }
 }
 

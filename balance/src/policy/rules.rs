@@ -138,8 +138,8 @@ pub struct Rules {
     pub is_sequential: bool,
     /// Copies sent at once.
     pub first: usize,
-    /// Those after the first are only for members with room, so a busy node may refuse them.
-    pub races_if_room: bool,
+    /// The channel sends fewer copies while its members are busy.
+    pub steps_down: bool,
     /// The most copies. Those that were withdrawn, never reached a member, or met a silent one do not count.
     pub most: usize,
     /// Copies go to at most this many members. Further ones are only asked when an attempt has failed.
@@ -186,6 +186,11 @@ impl Rules {
     /// Whether the call begins with one attempt, whose answer would end it.
     pub fn begins_alone(&self) -> bool {
         self.first == 1 && self.equal == 1 && self.tied.is_none()
+    }
+
+    /// Whether the copies after the first need room, so that a busy node may refuse them. A quorum needs all its votes.
+    pub fn races_if_room(&self) -> bool {
+        self.steps_down && self.equal == 1
     }
 
     /// When the first attempt is late.

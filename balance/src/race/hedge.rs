@@ -49,7 +49,7 @@ impl<M: Clone + PartialEq> Race<M> {
     /// If this attempt needs room: how many workers of its member have to be free. For one that races from the start, that is 0: a node
     /// refuses it only if it knows that it is busy.
     pub fn room_needed(&self, attempt: u32) -> Option<usize> {
-        if self.rules.races_if_room && (2..=self.width).contains(&(attempt as usize)) {
+        if self.rules.races_if_room() && (2..=self.width).contains(&(attempt as usize)) {
             return Some(0);
         }
         self.hedges.adaptive.iter().find(|(hedge, _)| *hedge == attempt).map(|(_, workers)| *workers)

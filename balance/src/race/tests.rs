@@ -63,13 +63,14 @@ fn members<const N: usize>(race: &Race<usize>, attempts: [u32; N]) -> [usize; N]
 }
 
 #[test]
-fn a_node_may_refuse_the_further_attempts_of_a_race_only_if_that_steps_down() {
+fn a_node_may_refuse_the_further_attempts_of_a_race_that_steps_down_but_no_vote() {
     let room_needed = |rules| {
         let mut race = race(rules, 3);
         race.begin();
         [1, 2, 3].map(|attempt| race.room_needed(attempt))
     };
-    assert_eq!(room_needed(Rules { races_if_room: true, ..all(3) }), [None, Some(0), Some(0)]);
+    assert_eq!(room_needed(Rules { steps_down: true, ..all(3) }), [None, Some(0), Some(0)]);
+    assert_eq!(room_needed(Rules { steps_down: true, ..quorum(2, 3) }), [None; 3]);
     assert_eq!(room_needed(all(3)), [None; 3]);
 }
 

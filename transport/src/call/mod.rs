@@ -133,11 +133,11 @@ pub fn call(
             call: info,
             session,
             observes: settings.observes,
+            steps_down: settings.hedging_limits.step_down,
             ..rules::of(plan, level, settings.fatal, percentile)
         };
         rules.shares_members &= targets.may_share_member();
-        rules.races_if_room = rules.equal == 1 && settings.hedging_limits.step_down;
-        if rules.races_if_room {
+        if rules.races_if_room() {
             rules.first = targets.room_to_race(rules.first);
         }
         if has_allowance && settings.shares_allowance && rules.equal == 1 && rules.retry.is_none() {

@@ -14,7 +14,7 @@ const LONGEST: Duration = Duration::from_mins(1);
 const BEFORE_DEADLINE: Duration = Duration::from_millis(10);
 
 impl Handler {
-    /// If the call is an attempt that has lost, its end is no sign of a caller who gave up. Its permit is told so.
+    /// Marks the permit if another attempt has won, so that overload control does not count the call as abandoned.
     fn note_loss(&self) {
         let Some(guard) = &self.guard else { return };
         let Some(ticket) = &guard.registration.ticket else { return };
